@@ -34,6 +34,8 @@ type LocalView struct {
 	// Behind has, for each copy on an imported pool, its lag beyond one interval of snapshots. It is the longest duration
 	// during a transfer, or if the lag is unknown. It is 0 in the pause after a turn.
 	Behind []time.Duration
+	// BehindNames has the share of each of those copies. An agent before 0.8 leaves it empty.
+	BehindNames []string
 }
 
 // LocalShare is a share that is active on this host.

@@ -19,6 +19,7 @@ import (
 	"tarn/agent/conf"
 	"tarn/agent/helper"
 	"tarn/agent/hostparts"
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane"
 	"tarn/controlplane/identity"
 	"tarn/internal/account"
@@ -182,13 +183,13 @@ func checkCertificate(whose, dir, renew string) Finding {
 	authority, _ := identity.AuthorityEnd(m.CAPEM()) // LoadMaterial has already parsed it
 	switch loose := identity.Loose(filepath.Join(dir, identity.NodeKeyFile), filepath.Join(dir, identity.CAKeyFile)); {
 	case time.Until(authority) < 365*24*time.Hour:
-		return Wrong(subject, "tarn pki renew, on each control-plane node; agents follow within a week", "the authority ends on %s", authority.Format(time.DateOnly))
+		return Wrong(subject, "tarn pki renew, on each control-plane node; agents follow within a week", "the authority ends on %s", authority.Local().Format(time.DateOnly))
 	case time.Until(m.NotAfter()) < 24*time.Hour:
-		return Wrong(subject, renew, "that of the %s was not renewed; its end is %s", whose, m.NotAfter().Format(time.RFC3339))
+		return Wrong(subject, renew, "that of the %s was not renewed; its end is %s", whose, command.LocalTime(m.NotAfter()))
 	case len(loose) > 0:
 		return Wrong("files", "chmod -R go= "+dir, "%s", loose[0])
 	}
-	return Fine(subject, "that of the %s ends on %s and renews itself; the authority ends on %s", whose, m.NotAfter().Format(time.DateOnly), authority.Format(time.DateOnly))
+	return Fine(subject, "that of the %s ends on %s and renews itself; the authority ends on %s", whose, m.NotAfter().Local().Format(time.DateOnly), authority.Local().Format(time.DateOnly))
 }
 
 func checkOwner(dir, name string) Finding {

@@ -190,7 +190,7 @@ func (c *stateRestore) Run(ctx context.Context, a *App) error {
 	case a.Output != "table":
 		return a.PrintMachine(a.Stdout, done)
 	}
-	fmt.Fprintf(a.Stdout, "node %s has the state of index %d, of %s\n", done.NodeID, done.Index, done.TakenAt.Format(time.RFC3339))
+	fmt.Fprintf(a.Stdout, "node %s has the state of index %d, of %s\n", done.NodeID, done.Index, command.LocalTime(done.TakenAt))
 	for _, s := range done.Unasked {
 		fmt.Fprintf(a.Stdout, "did not answer: %s at %s: it must never run with its old data again\n", s.ID, s.Address)
 	}
@@ -208,7 +208,7 @@ func printState(a *App, s backup.Summary) error {
 	}
 	w := tabwriter.NewWriter(a.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "cluster\t%s\n", command.Printable(s.Cluster))
-	fmt.Fprintf(w, "taken at\t%s by node %s, tarn %s\n", s.TakenAt.Format(time.RFC3339), command.Printable(s.NodeID), command.Printable(s.Version))
+	fmt.Fprintf(w, "taken at\t%s by node %s, tarn %s\n", command.LocalTime(s.TakenAt), command.Printable(s.NodeID), command.Printable(s.Version))
 	fmt.Fprintf(w, "state\tindex %d, term %d, hash %.16s\n", s.Index, s.Term, command.Printable(s.Hash))
 	fmt.Fprintf(w, "format\t%d, command version %d, %d bytes, checksum right\n", s.Format, s.CommandVersion, s.Size)
 	fmt.Fprintf(w, "records\t%s\n", recordText(s.Records))

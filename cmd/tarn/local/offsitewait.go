@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"tarn/agent/hostparts"
-	"tarn/agent/offsite"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 )
@@ -32,10 +30,6 @@ func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
 		if command.ExitCode(err) != command.ExitUnavailable {
 			return err
 		}
-		all, _, _ := b.Copies(ctx) // the timeout is the error to report
-		if old := olderThan(all, began); len(old) > 0 {
-			fmt.Fprintf(a.Stderr, "these copies have got no new state during the wait (an idle share needs none): %s\n", command.SomeOf(old))
-		}
 		return command.Fail(command.ExitUnavailable, "%w", err).Next("%s", last.next)
 	})
 }
@@ -49,45 +43,40 @@ func (b box) lacks(began time.Time) lack {
 	if err != nil {
 		return lack{"the agent does not run", "systemctl start " + install.AgentUnit}
 	}
-	return lackOf(view.Behind, time.Since(began))
+	return lackOf(view, time.Since(began))
 }
 
-// lackOf interprets hostparts.LocalView.Behind after a wait.
-func lackOf(behind []time.Duration, waited time.Duration) lack {
-	if len(behind) == 0 {
+// lackOf interprets the lags in a view after a wait.
+func lackOf(view hostparts.LocalView, waited time.Duration) lack {
+	if len(view.Behind) == 0 {
 		return lack{"home has not answered, or no imported pool has a copy", "`tarn doctor` tries home, and checks the pools"}
 	}
-	var receiving, late int
-	for _, by := range behind {
+	var receiving, late []string
+	for i, by := range view.Behind {
+		name := "a copy"
+		if i < len(view.BehindNames) {
+			name = view.BehindNames[i]
+		}
 		if by == math.MaxInt64 {
-			receiving++
+			receiving = append(receiving, name)
 		} else if by > waited {
-			late++
+			late = append(late, name)
 		}
 	}
-	var parts []string
-	if receiving > 0 {
-		parts = append(parts, fmt.Sprint(receiving, " receiving, or not yet compared with home"))
-	}
-	if late > 0 {
-		parts = append(parts, fmt.Sprint(late, " waiting for a turn, for the hours, or for home"))
-	}
-	if len(parts) == 0 {
+	if len(receiving)+len(late) == 0 {
 		return lack{}
 	}
 	return lack{
-		text: fmt.Sprintf("%d of %s behind: %s", receiving+late, command.Plural(len(behind), "dataset"), strings.Join(parts, "; ")),
+		text: fmt.Sprintf("%d of %s behind", len(receiving)+len(late), command.Plural(len(view.Behind), "dataset")) +
+			named("receiving, or not yet compared with home", receiving) + named("waiting for a turn, for the hours, or for home", late),
 		next: "the copies go on while this host runs; at home, `tarn replica show SHARE/HOST` says why one is behind",
 	}
 }
 
-// olderThan names the copies that home updates, and whose newest state is before a time, with that state's age. The oldest come first.
-func olderThan(all []offsite.Copy, at time.Time) (names []string) {
-	newest := func(c offsite.Copy) time.Time { return c.States.Newest().Creation }
-	old := slices.DeleteFunc(slices.Clone(all), func(c offsite.Copy) bool { return c.Divergent || !c.Left.IsZero() || !newest(c).Before(at) })
-	slices.SortStableFunc(old, func(a, b offsite.Copy) int { return newest(a).Compare(newest(b)) })
-	for _, c := range old {
-		names = append(names, fmt.Sprintf("%s on %s (%s old)", c.ShareName, c.Pool(), command.ShortDuration(time.Since(newest(c)))))
+// named returns a clause with the shares that are in a state, or "" if there are none.
+func named(state string, shares []string) string {
+	if len(shares) == 0 {
+		return ""
 	}
-	return names
+	return "; " + state + ": " + command.SomeOf(slices.Sorted(slices.Values(shares)))
 }

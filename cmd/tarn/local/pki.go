@@ -77,7 +77,7 @@ func (c *pkiRenew) Run(a *App) error {
 	}
 	end, err := identity.AuthorityEnd(ca.CertPEM())
 	a.PrintResult(ca.Hash(), "the authority of cluster %s ends on %s\nnext: systemctl restart tarn-controlplane, and both commands on the other nodes; "+
-		"then `tarn user renew NAME` for each user with a token, and replace ca.pem in the safe place where you keep ca.key", ca.Cluster(), end.Format(time.DateOnly))
+		"then `tarn user renew NAME` for each user with a token, and replace ca.pem in the safe place where you keep ca.key", ca.Cluster(), end.Local().Format(time.DateOnly))
 	return err
 }
 

@@ -127,7 +127,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 		return command.Usage("%w", err).Next("give --ca with a copy of %s of any control-plane node", install.NodePKI)
 	}
 	if end, _ := identity.AuthorityEnd(ca.CertPEM()); time.Now().After(end) { // LoadCA has parsed it
-		return command.Usage("that copy of the authority ended on %s", end.Format(time.DateOnly)).Next("tarn pki renew --dir %s", command.FileWord(cmp.Or(c.CA, cfg.PKIDir)))
+		return command.Usage("that copy of the authority ended on %s", end.Local().Format(time.DateOnly)).Next("tarn pki renew --dir %s", command.FileWord(cmp.Or(c.CA, cfg.PKIDir)))
 	}
 	f, err := openBackup(c.File, ca, cfg.DataDir)
 	if err != nil {
@@ -146,7 +146,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	}
 	const plan = "This sets the control plane back to %s. The data of shares stay as they are.\n" +
 		"This machine's daemons get new certificates and restart, and every other server and witness has to rejoin."
-	if err := a.Confirm(ctx, c.Yes, plan, summary.TakenAt.Format(time.RFC3339)); err != nil {
+	if err := a.Confirm(ctx, c.Yes, plan, command.LocalTime(summary.TakenAt)); err != nil {
 		return err
 	}
 	if err := install.Systemctl(ctx, "stop", install.NodeUnit); err != nil {
@@ -157,7 +157,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	if err != nil {
 		return errors.Join(err, install.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", install.NodeUnit))
 	}
-	fmt.Fprintf(a.Stderr, "the state of %s is restored; the one before is in %s\n", summary.TakenAt.Format(time.RFC3339), aside)
+	fmt.Fprintf(a.Stderr, "the state of %s is restored; the one before is in %s\n", command.LocalTime(summary.TakenAt), aside)
 	return nil
 }
 

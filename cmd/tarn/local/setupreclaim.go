@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"tarn/agent/conf"
 	"tarn/agent/rootcmd"
@@ -32,7 +31,7 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 		return nil
 	}
 	for _, r := range all {
-		fmt.Fprintf(a.Stdout, "%s becomes a replica again, with its state of %s\n", r.Dataset, r.Newest.Creation.Format(time.RFC3339))
+		fmt.Fprintf(a.Stdout, "%s becomes a replica again, with its state of %s\n", r.Dataset, command.LocalTime(r.Newest.Creation))
 	}
 	if len(all) > 0 && !c.DryRun {
 		if err := a.Confirm(ctx, c.Yes, "If these are outdated copies, their shares go back to those states."); err != nil {

@@ -84,17 +84,17 @@ func (p part) lack(m Moment) error {
 	case p.outcome == asof.NoCopy:
 		return fmt.Errorf("%w is of the dataset that was at %s then", ErrNoState, command.FileWord(p.dir))
 	case m.Consistent:
-		return fmt.Errorf("%w was taken by `tarn mark` at or before %s", ErrNoState, m.Time.Local().Format(time.RFC3339))
+		return fmt.Errorf("%w was taken by `tarn mark` at or before %s", ErrNoState, command.LocalTime(m.Time))
 	case len(p.states) == 0 || m.Time.IsZero():
 		return fmt.Errorf("it is a dataset of its own, and has %w of that time", ErrNoState)
 	}
-	return fmt.Errorf("%w is as old as that; the oldest is of %s", ErrNoState, p.oldest().Local().Format(time.RFC3339))
+	return fmt.Errorf("%w is as old as that; the oldest is of %s", ErrNoState, command.LocalTime(p.oldest()))
 }
 
 // At returns the moment of the state with a name, or else that of a time.
 func (t *Tree) At(name string, at time.Time) (Moment, error) {
 	if name == "" && at.After(time.Now()) {
-		return Moment{}, command.Usage("%s is in the future", at.Local().Format(time.RFC3339))
+		return Moment{}, command.Usage("%s is in the future", command.LocalTime(at))
 	}
 	if name == "" {
 		return t.checked(Moment{Time: at})
