@@ -52,11 +52,17 @@ func (s *replicas) CheckPromotion(ctx context.Context, req *tarnv1.PromoteReplic
 	}
 	target, _ := v.Replica(req.GetId())
 	share, _ := v.Share(target.GetShareId())
-	refusal := v.CheckMethod("CheckPromotion", "id", share)
-	if op, running := promotion.Running(share.GetFencing()); op != req.GetOpId() || running != target.GetId() { // a repetition begins nothing
-		refusal = cmp.Or(refusal, v.CheckPromotion(share, target, cmd.GetPromoteReplica()))
+	if refusal := v.CheckMethod("CheckPromotion", "id", share); refusal != nil {
+		return nil, refusal
 	}
-	if refusal != nil {
+	op, running := promotion.Running(share.GetFencing())
+	if op == req.GetOpId() && running == target.GetId() { // a repetition begins nothing
+		return &tarnv1.Empty{}, nil
+	}
+	if op != req.GetOpId() && share.GetFencing().GetOpId() == req.GetOpId() {
+		return nil, gate.Refused(cause.Ended, "op_id", "promotion %s has ended without this replica; begin a new one", req.GetOpId())
+	}
+	if refusal := v.CheckPromotion(share, target, cmd.GetPromoteReplica()); refusal != nil {
 		return nil, refusal
 	}
 	return &tarnv1.Empty{}, nil

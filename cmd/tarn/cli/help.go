@@ -110,13 +110,12 @@ var nearMisses = map[string]string{
 	"leave uninstall unreplicate": "`tarn setup --leave` gives all datasets of this machine back; `tarn share unmanage SHARE` ends one share",
 }
 
-// nearMiss returns the first word of a command line that people mean as a command, with its advice, or "".
-func nearMiss(args []string) (word, advice string) {
-	for _, word := range args {
-		for words, advice := range nearMisses {
-			if slices.Contains(strings.Fields(words), strings.ToLower(word)) {
-				return word, advice
-			}
+// nearMiss returns the word that the parser has refused as a command, with its advice, or "".
+func nearMiss(refusal error) (word, advice string) {
+	word, _, _ = strings.Cut(strings.TrimPrefix(refusal.Error(), "unexpected argument "), ",")
+	for words, advice := range nearMisses {
+		if slices.Contains(strings.Fields(words), strings.ToLower(word)) {
+			return word, advice
 		}
 	}
 	return "", ""

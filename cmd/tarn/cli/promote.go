@@ -54,7 +54,7 @@ func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if err != nil || c.DryRun {
 		return err
 	}
-	answer, err := c.start(ctx, a, s.to.GetId(), waitFlags{Wait: c.Wait, Timeout: c.Timeout})
+	answer, err := c.start(ctx, a, s.to.GetId(), waitFlags{Wait: c.Wait, Timeout: c.Timeout}, c.Yes)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,9 @@ func (c *promoteCmd) find(ctx context.Context, a *app) (s switchover, err error)
 	if s.all, err = a.replicas(ctx, &tarnv1.ListReplicasRequest{ShareId: s.share.GetId()}); err != nil {
 		return s, err
 	}
-	if s.to == nil {
+	if f := s.share.GetFencing(); s.to == nil && c.To == "" && f.GetOpId() == c.OpID && f.GetProof() != tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED {
+		s.to, err = a.replica(ctx, cmp.Or(f.GetTargetReplicaId(), f.GetOwnerReplicaId())) // a repetition, after the roles have changed
+	} else if s.to == nil {
 		s.to, err = c.target(s.share, s.all)
 	} else if c.To != "" && !replicaIsAt(s.to, c.To) {
 		err = usage("replica %s is on %s, not on %s", c.Share, s.place(s.to), c.To).next("leave --to out, or name the share")

@@ -78,10 +78,10 @@ func parseGUID(flag, text string) (uint64, error) {
 }
 
 // start requests the promotion of a replica. With flags.Wait it returns when the share and its members are served there.
-func (c *promoteFlags) start(ctx context.Context, a *app, id string, flags waitFlags) (*tarnv1.PromoteReplicaResponse, error) {
+func (c *promoteFlags) start(ctx context.Context, a *app, id string, flags waitFlags, yes bool) (*tarnv1.PromoteReplicaResponse, error) {
 	req, err := c.request(id)
 	if err == nil && c.AttestHostIsDown {
-		err = a.questionAttestation(ctx, id)
+		err = a.questionAttestation(ctx, id, yes)
 	}
 	if err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (c *replicaPromote) Run(ctx context.Context, a *app, _ *client.Client) erro
 	if err != nil {
 		return err
 	}
-	answer, err := c.start(ctx, a, id, c.waitFlags)
+	answer, err := c.start(ctx, a, id, c.waitFlags, false)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (c *groupPromote) Run(ctx context.Context, a *app, _ *client.Client) error 
 	if err != nil {
 		return err
 	}
-	answer, err := c.start(ctx, a, id, c.waitFlags)
+	answer, err := c.start(ctx, a, id, c.waitFlags, false)
 	if err != nil {
 		return err
 	}

@@ -59,7 +59,7 @@ type replicaSet struct {
 	keepFlags
 	Replica  string   `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
 	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
-	Replace  bool     `help:"Replace all metadata instead of adding to it."`
+	Replace  bool     `with:"property" help:"Make --property replace all metadata instead of adding to it."`
 	Keep     string   `help:"Retention policy, such as 48h:1h,90d:1d; none keeps no history, and share selects the share's policy. Its days end at midnight UTC. Operators only." placeholder:"POLICY"`
 	offsiteFlags
 }
@@ -69,7 +69,7 @@ func (c *replicaSet) Validate() error {
 	if c.Now && c.Keep == "" {
 		return errors.New("--now needs --keep=POLICY")
 	}
-	if len(c.Property) == 0 && !c.Replace && c.Keep == "" && !c.given() {
+	if len(c.Property) == 0 && c.Keep == "" && !c.given() {
 		return errors.New("missing flags: --property=KEY=VALUE or --keep=POLICY")
 	}
 	return nil
@@ -87,7 +87,7 @@ func (c *replicaSet) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err == nil && c.Keep != "" {
 		r, err = a.setKeep(ctx, r, c.Keep, c.keepFlags)
 	}
-	if err == nil && (len(metadata) > 0 || c.Replace) {
+	if err == nil && len(metadata) > 0 {
 		r, err = api.Replicas.SetReplicaMetadata(ctx, &tarnv1.SetMetadataRequest{Id: r.GetId(), Metadata: metadata, Replace: c.Replace})
 	}
 	return replicaView.printChange(a, r, err, "replica "+c.Replica+" is changed", "Own policy", "May be away", "Metadata")

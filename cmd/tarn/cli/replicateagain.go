@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tarn/cmd/tarn/command"
+	"tarn/controlplane/workflow"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -65,6 +66,8 @@ func (c *replicateCmd) checkAgainst(s *tarnv1.Share, there *tarnv1.Replica) erro
 		return fail(exitRefused, "%s, whose replicas all have the same path", is).next("leave --own-paths out")
 	case c.Into != "" && there != nil && datasetOf(there) != "" && datasetOf(there) != c.Into:
 		return fail(exitRefused, "%s, and its copy there is %s", is, datasetOf(there)).next("leave --into out")
+	case there != nil && !slices.Contains([]string{"", workflow.NoCopy, datasetOf(there), there.GetManagedFrom()}, c.Copy):
+		return fail(exitRefused, "%s, and has another copy there than %s", is, c.Copy).next("leave --copy out")
 	}
 	for _, pattern := range c.Exclude {
 		if below := strings.TrimPrefix(strings.TrimSuffix(pattern, "/"), c.Dataset+"/"); !slices.Contains(s.GetTree().GetExclude(), below) {

@@ -125,7 +125,7 @@ func run(ctx context.Context, args []string, a *app) int {
 	if err == nil {
 		a.Globals, a.parser, a.parsed = grammar.Globals, parser, parsed
 		err = cmp.Or(refuseEmpty(parsed), a.checkFlags(args))
-	} else if word, advice := nearMiss(args); path == "" && advice != "" {
+	} else if word, advice := nearMiss(err); path == "" && advice != "" {
 		err = usage("there is no command %s", word).next("%s", advice)
 	} else {
 		err = usage("%w", err).next("%s", usageHint(err, path))

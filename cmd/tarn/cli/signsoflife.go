@@ -35,8 +35,8 @@ func (a *app) warnOfLiving(ctx context.Context, hosts ...string) (found bool) {
 }
 
 // questionAttestation warns if the host that a promotion attests to be off accepts connections. On a terminal
-// it then asks.
-func (a *app) questionAttestation(ctx context.Context, replicaID string) error {
+// it then asks, unless yes is set.
+func (a *app) questionAttestation(ctx context.Context, replicaID string, yes bool) error {
 	asking, call := connect.NewClientContext(ctx)
 	call.RequestHeader().Set(client.ReasonHeader, "preview")
 	preview, _ := a.api.Replicas.PreviewPromotion(asking, &tarnv1.GetRequest{Id: replicaID}) // the promotion itself reports any obstacle
@@ -45,7 +45,7 @@ func (a *app) questionAttestation(ctx context.Context, replicaID string) error {
 		return nil
 	}
 	a.warnOfLife(sign)
-	if !a.WillAsk(false) {
+	if !a.WillAsk(yes) {
 		return nil
 	}
 	answer, err := a.Ask(ctx, "If it serves the share, two hosts will take writes.\nType yes to go on: ")

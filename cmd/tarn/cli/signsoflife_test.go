@@ -25,7 +25,7 @@ func TestAttestationsAreWarnedOfLife(t *testing.T) {
 	plan := &failoverPlan{lost: &tarnv1.PreviewFailoverResponse{Silent: true, SignsOfLife: []*tarnv1.SignOfLife{signOfS1}}}
 	for name, run := range map[string]func(*app) error{
 		"failover":  func(a *app) error { return plan.print(a, true) },
-		"promotion": func(a *app) error { return a.questionAttestation(t.Context(), "id") },
+		"promotion": func(a *app) error { return a.questionAttestation(t.Context(), "id", false) },
 	} {
 		var out strings.Builder
 		a := newApp(nil, nil, &out, &out)

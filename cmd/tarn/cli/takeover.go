@@ -91,7 +91,11 @@ func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (node *ta
 		return nil, nil, fail(exitRefused, "%s is not off: its control-plane node answers", strings.Join(c.Off, " or ")).
 			next("`tarn promote SHARE --to HOST` moves a share without loss")
 	}
-	fmt.Fprintf(a.stderr, "the control plane goes on without %s, which joins by itself when it is back\n", other.GetName())
+	verb := "goes"
+	if c.DryRun {
+		verb = "would go"
+	}
+	fmt.Fprintf(a.stderr, "the control plane %s on without %s, which joins by itself when it is back\n", verb, other.GetName())
 	return node, other, nil
 }
 

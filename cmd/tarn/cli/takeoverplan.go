@@ -40,7 +40,7 @@ func (c *takeoverCmd) planWithoutLeader(ctx context.Context, a *app, other *tarn
 	}
 	fmt.Fprintf(a.stderr, "%s serves %s. Each loses the writes that have not reached its copy.\n",
 		plan.lost.GetHostName(), command.Plural(len(plan.lost.GetShares()), "share"))
-	fmt.Fprintln(a.stderr, "Only a leader knows how much that is. The takeover prints it, and on a terminal it asks before any share moves.")
+	fmt.Fprintln(a.stderr, "Only a leader knows how much that is, and which copy is best. The takeover prints both, and on a terminal it asks.")
 	if err := shareFailoverView.printList(a, a.stdout, plan.lost.GetShares()); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func movesFrom(off []*tarnv1.Host, shares []*tarnv1.Share, replicas []*tarnv1.Re
 	for _, r := range replicas {
 		if slices.ContainsFunc(off, func(h *tarnv1.Host) bool { return h.GetId() == r.GetHostId() }) {
 			served[r.GetShareId()] = served[r.GetShareId()] || isActive(r)
-		} else if r.GetOffsite() == nil && r.GetLaunchedAt() != nil && r.GetStatus() != tarnv1.Status_STATUS_DELETING {
+		} else if mayTakeOver(r) && !isInSync(copies[r.GetShareId()]) {
 			copies[r.GetShareId()] = r
 		}
 	}
@@ -70,4 +70,8 @@ func movesFrom(off []*tarnv1.Host, shares []*tarnv1.Share, replicas []*tarnv1.Re
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+func mayTakeOver(r *tarnv1.Replica) bool {
+	return r.GetOffsite() == nil && r.GetLaunchedAt() != nil && r.GetStatus() != tarnv1.Status_STATUS_DELETING
 }

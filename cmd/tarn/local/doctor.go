@@ -250,7 +250,7 @@ func problemsOf(all []install.Finding) []install.Finding {
 
 func writeFindings(w io.Writer, all []install.Finding) {
 	for _, f := range all {
-		fmt.Fprintf(w, "%-8s %-12s %s\n", f.Level, f.Subject, command.Printable(f.Text))
+		fmt.Fprintf(w, "%-8s %-12s %s\n", f.Level, f.Subject, command.Sentence(f.Text))
 		if f.Fix != "" {
 			fmt.Fprintf(w, "%21s next: %s\n", "", f.Fix)
 		}

@@ -103,10 +103,8 @@ func (b box) waiting(share string) []*offsite.Order {
 }
 
 func (b box) describe(o *offsite.Order) string {
-	return display.HeldOrder(o.Message(time.Duration(b.cfg.Offsite.Hold)))
+	return command.LocalTimes(display.HeldOrder(o.Message(time.Duration(b.cfg.Offsite.Hold))))
 }
-
-func localTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 // OffsiteReleaseCmd is `tarn offsite release`.
 type OffsiteReleaseCmd struct {

@@ -173,7 +173,7 @@ func (a *App) printLastChanges(f *os.File, summary backup.Summary) error {
 	}
 	for _, r := range changes {
 		details := strings.Join(tellingFields.FindAllString(r.GetDetails(), 6), " ")
-		fmt.Fprintf(a.Stderr, "  %s %s by %s: %s\n", localTime(r.GetAt().AsTime()), r.GetAction(), command.Printable(r.GetActor()), command.Printable(details))
+		fmt.Fprintf(a.Stderr, "  %s %s by %s: %s\n", command.LocalTime(r.GetAt().AsTime()), r.GetAction(), command.Printable(r.GetActor()), command.Printable(details))
 	}
 	return cmp.Or(err, rewind(f))
 }
