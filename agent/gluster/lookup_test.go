@@ -41,6 +41,7 @@ func (i *interruptible) withSpare(t *testing.T) (c *cluster, a, b *host) {
 	c.change(2, a.as(complete), b.as(complete), c.hosts[2].as(complete))
 	c.serving()
 	c.connected()
+	c.healed() // a brick that starts seconds after the others is outdated at first
 	return c, a, b
 }
 

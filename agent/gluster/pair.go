@@ -59,7 +59,8 @@ func (r *replica) watchPair(ctx context.Context, absent int) {
 	for r.await(ctx, needed) {
 		same, cancel := r.while(ctx, needed)
 		r.awaitFor(same, startTogether, func() bool { return len(r.heads()) > 0 })
-		for same.Err() == nil {
+		// The arrival of the third brick starts a head, which may end the wait above before same has ended.
+		for same.Err() == nil && r.holds(needed) {
 			if err := r.holdPair(same, absent); err != nil && same.Err() == nil {
 				r.update(func() { r.pairs[absent] = pair{differs: err} })
 				pause(same, askAgain)
