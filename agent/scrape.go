@@ -20,7 +20,13 @@ func (a *Agent) local() metrics.Local {
 		DeadmanUp:           a.lease.DeadmanUp(),
 	}
 	view := a.localView()
-	l.WithoutLeader, l.SharesByRight = view.WithoutLeader.Seconds(), map[string]int{string(hostparts.Stopped): 0, string(hostparts.ByLease): 0, string(hostparts.ByPledges): 0, string(hostparts.Standing): 0}
+	l.WithoutLeader = view.WithoutLeader.Seconds()
+	l.SharesByRight = map[string]int{
+		string(hostparts.Stopped):   0,
+		string(hostparts.ByLease):   0,
+		string(hostparts.ByPledges): 0,
+		string(hostparts.Standing):  0,
+	}
 	for _, s := range view.Shares {
 		l.SharesByRight[string(s.Right)]++
 	}

@@ -156,7 +156,8 @@ func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	}
 	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
-		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch(), group.GetPreparingOpId())
+		missing := "the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"
+		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{missing}}, report.GetObservedEpoch(), group.GetPreparingOpId())
 	}
 	t.last[id] = lastSurvey{now, begun.Add(min(max(surveyEvery, surveyShare*time.Since(begun)), surveyLatest))}
 	if err != nil {

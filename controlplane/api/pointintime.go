@@ -93,7 +93,8 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	share.Origin.Guid, share.Origin.TakenAt = state.GetGuid(), state.GetTakenAt()
 	holder := holderFor(v, h, state)
 	if root := holder.answer.GetLockedRoot(); root != "" {
-		return nil, nil, gate.Refused(cause.NeedsKey, "from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s", display.ShellWord(root), hostpool.Host(holder.GetHost()))
+		return nil, nil, gate.Refused(cause.NeedsKey, "from_share_id", "the copy is encrypted, and its clone needs the key: run `zfs load-key %s` on %s",
+			display.ShellWord(root), hostpool.Host(holder.GetHost()))
 	}
 	place.OnlyHost, place.InPlace = holder.GetHost(), true
 	place.SnapshotPools = []schedule.PoolRef{{HostID: holder.GetHostId(), Pool: holder.GetPool()}}

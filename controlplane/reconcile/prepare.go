@@ -59,7 +59,8 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "files of the share are open on the host of the active replica"+opened+by, adviceOnOpen)
 		return
 	}
-	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+stamp(p.GetSince().AsTime())+", and it waited for "+r.whyNotReady(s, target, false).Text, adviceOnLag)
+	why := "the replica has not caught up since " + stamp(p.GetSince().AsTime()) + ", and it waited for " + r.whyNotReady(s, target, false).Text
+	r.cancel(s, p.GetOpId(), target.GetId(), why, adviceOnLag)
 }
 
 // begin proposes the command that stops the owner for the prepared promotion.

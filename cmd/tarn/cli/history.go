@@ -117,7 +117,8 @@ func historiesText(s *tarnv1.Share) string {
 				line += "\n  the recovered states stay until " + stampText(former.GetUntil()) + "; `tarn share set --now` leaves them to the policy"
 				continue
 			}
-			line += fmt.Sprintf("\n  the former policy %s protects its states until %s; set it again to keep them", cmp.Or(former.GetKeep(), extraspec.KeepNone), stampText(former.GetUntil()))
+			line += fmt.Sprintf("\n  the former policy %s protects its states until %s; set it again to keep them",
+				cmp.Or(former.GetKeep(), extraspec.KeepNone), stampText(former.GetUntil()))
 		}
 		if n := int(h.GetExtent().GetWaitingStates()); n > 0 && len(h.GetFormerKeeps()) > 0 {
 			line += "\n  to be removed then: " + command.Plural(n, "state")

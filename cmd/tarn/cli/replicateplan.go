@@ -125,7 +125,8 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	if n := int(plan.GetPreview().GetFinding().GetUnsentSnapshots()); c.NoHistory {
 		fmt.Fprintln(w, "  not copied: the snapshots that exist now; without --no-history they are")
 	} else if n > 0 {
-		fmt.Fprintf(w, "  not copied: %s, which the copy's policy does not keep; `--keep-copy %s` copies and keeps every snapshot\n", command.Plural(n, "existing snapshot"), extraspec.KeepAll)
+		fmt.Fprintf(w, "  not copied: %s, which the copy's policy does not keep; `--keep-copy %s` copies and keeps every snapshot\n",
+			command.Plural(n, "existing snapshot"), extraspec.KeepAll)
 	}
 	if c.offsite {
 		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
@@ -205,7 +206,8 @@ const backupLimits = "a backup is never promoted, reverted or served to clients;
 
 func (c *replicateCmd) printBackupPlan(ctx context.Context, a *app, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
 	w, found := a.stderr, plan.GetPreview().GetFinding()
-	fmt.Fprintf(w, "%s on %s (%s) becomes the backup %s, of type %s:\n", c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), req.GetName(), plan.GetShareType())
+	fmt.Fprintf(w, "%s on %s (%s) becomes the backup %s, of type %s:\n",
+		c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), req.GetName(), plan.GetShareType())
 	fmt.Fprintln(w, "  it gets snapshots, bookmarks and the properties tarn:*; its mounts and its other properties stay as they are")
 	fmt.Fprintf(w, "  %s\n", backupLimits)
 	if c.Recursive {

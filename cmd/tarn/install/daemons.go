@@ -189,7 +189,8 @@ func checkCertificate(whose, dir, renew string) Finding {
 	case len(loose) > 0:
 		return Wrong("files", "chmod -R go= "+dir, "%s", loose[0])
 	}
-	return Fine(subject, "that of the %s ends on %s and renews itself; the authority ends on %s", whose, m.NotAfter().Local().Format(time.DateOnly), authority.Local().Format(time.DateOnly))
+	return Fine(subject, "that of the %s ends on %s and renews itself; the authority ends on %s",
+		whose, m.NotAfter().Local().Format(time.DateOnly), authority.Local().Format(time.DateOnly))
 }
 
 func checkOwner(dir, name string) Finding {

@@ -85,7 +85,8 @@ func (c *OffsiteListCmd) print(a *App, list []listedCopy) error {
 			pool += " (not updated)"
 		}
 		if c.Share == "" {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", command.Printable(x.Share), x.ShareID, pool, len(x.States), command.LocalTime(x.States[0]), command.LocalTime(x.States[len(x.States)-1]), cmp.Or(x.Backup, "-"))
+			oldest, newest := command.LocalTime(x.States[0]), command.LocalTime(x.States[len(x.States)-1])
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\n", command.Printable(x.Share), x.ShareID, pool, len(x.States), oldest, newest, cmp.Or(x.Backup, "-"))
 			continue
 		}
 		for _, at := range x.States {

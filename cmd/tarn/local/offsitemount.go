@@ -37,7 +37,8 @@ func MountOffsite(ctx context.Context, a *App, share, dir string, q asof.Query, 
 			return err
 		}
 		at := slices.MaxFunc(views, func(a, b offsite.View) int { return a.State.Creation.Compare(b.State.Creation) }).State.Creation
-		fmt.Fprintf(a.Stderr, "the state of %s is mounted read-only, with %s, and is kept until `tarn offsite unmount %s`\n", command.LocalTime(at), command.Plural(len(views)-1, "member"), dir)
+		fmt.Fprintf(a.Stderr, "the state of %s is mounted read-only, with %s, and is kept until `tarn offsite unmount %s`\n",
+			command.LocalTime(at), command.Plural(len(views)-1, "member"), dir)
 		if i := slices.IndexFunc(views, func(v offsite.View) bool { return v.States.Newest().Creation.After(at) }); i >= 0 && at.Equal(views[0].Moment) {
 			fmt.Fprintf(a.Stderr, "that is the newest moment that all members have. Some have later states, such as %s; `--at now` mounts those\n", command.Printable(views[i].ShareName))
 		}

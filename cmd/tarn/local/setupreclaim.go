@@ -38,7 +38,8 @@ func (c *SetupCmd) reclaim(ctx context.Context, a *App) error {
 			return err
 		}
 	}
-	steps := []step{{"make the datasets of " + pool + " this host's replicas", func(ctx context.Context) error { return rootcmd.Reclaim(ctx, *d.agent, pool, former, all) }}}
+	reclaim := func(ctx context.Context) error { return rootcmd.Reclaim(ctx, *d.agent, pool, former, all) }
+	steps := []step{{"make the datasets of " + pool + " this host's replicas", reclaim}}
 	if former == pool {
 		return c.runSteps(ctx, a, steps)
 	}
