@@ -21,7 +21,7 @@ func (s *replicas) checkConsent(v *raftfsm.View, share *tarnv1.Share, target *ta
 	if consent.GetMaxLoss() == nil && consent.GetHeadGuid() == 0 && !hasSnapshots(v, share) {
 		return nil // The consent sets no limit, and no snapshot can be lost.
 	}
-	if text := reconcile.Objection(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), target, consent); text != "" {
+	if text := reconcile.Objection(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), target, req); text != "" {
 		return gate.Refused(cause.NeedsConsent, "consent", "the promotion %s", text)
 	}
 	return nil

@@ -168,7 +168,7 @@ func (o *outage) remedy() (advice, command string) {
 		return "Its evacuation was not complete: start it, or see `tarn runbook maintenance`", "tarn runbook maintenance"
 	case raftfsm.MayStand(o.first):
 		command = "tarn takeover --" + o.host.GetName() + "-is-off"
-		return "Start it, or make sure that it is off and run `" + command + "`", command
+		return "Start it or its agent, or make sure that it is off and run `" + command + "`", command
 	}
 	return "Start its agent, or run `" + command + "`", command
 }

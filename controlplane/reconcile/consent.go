@@ -83,10 +83,10 @@ func (r *round) lostTime(s *shareFacts, loss *tarnv1.LossReport) time.Duration {
 	return raftfsm.LostTime(loss, r.now)
 }
 
-// Objection returns which part of a forced promotion's loss the consent does not cover, and how to
+// Objection returns which part of a forced promotion's loss the request's consent does not cover, and how to
 // agree to it. It returns "" if the consent covers everything, or if the owner's host still reports,
 // because nothing is lost then.
-func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, target *tarnv1.Replica, consent *tarnv1.Consent) string {
+func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) string {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
 	share, ok := view.Share(target.GetShareId())
 	if !ok || !forceVersion(view) {
@@ -97,10 +97,11 @@ func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, ta
 	if !forecast.Silent || forecast.Loss == nil {
 		return ""
 	}
-	o := r.objectionTo(s, consent, forecast.Loss)
+	o := r.objectionTo(s, req.GetConsent(), forecast.Loss)
 	if o == nil {
 		return ""
 	}
+	o.attested = o.attested || req.GetAttestHostIsDown()
 	return o.text + "; nothing was stopped. " + o.advice(target.GetId(), "")
 }
 

@@ -22,12 +22,14 @@ func spanOf(d *tarnv1.DivergentDetail, kept []*tarnv1.HistoryState) string {
 	})
 	if unlisted := int(d.GetTotal()) - len(d.GetSnapshots()); unlisted > 0 && len(d.GetSnapshots()) > 0 {
 		last := append(d.GetSnapshots()[:1:1], own...)[len(own)]
-		return fmt.Sprintf("up to %s that no replica has, from %s to %s", command.Plural(len(own)+unlisted, "state"), stampText(d.GetOldestAt()), stampText(last.GetCreatedAt()))
+		return fmt.Sprintf("up to %s that no replica has, from %s to %s",
+			command.Plural(len(own)+unlisted, "state"), stampText(d.GetOldestAt()), stampText(last.GetCreatedAt()))
 	}
 	if len(own) == 0 {
 		return "only states that a replica has, too, though perhaps on another host"
 	}
-	return fmt.Sprintf("%s that no replica has, from %s to %s", command.Plural(len(own), "state"), stampText(own[0].GetCreatedAt()), stampText(own[len(own)-1].GetCreatedAt()))
+	return fmt.Sprintf("%s that no replica has, from %s to %s",
+		command.Plural(len(own), "state"), stampText(own[0].GetCreatedAt()), stampText(own[len(own)-1].GetCreatedAt()))
 }
 
 // keptStates returns the states of a share's replicas, as far as their hosts tell.
@@ -49,7 +51,7 @@ func (a *app) printSpans(ctx context.Context, all []*tarnv1.DivergentCopy, kept 
 	}
 	asking.Wait()
 	for i, c := range all {
-		fmt.Fprintf(a.stderr, "  %s on %s, %s, put aside at %s: %s`tarn replica divergent show %d` lists its states\n",
+		fmt.Fprintf(a.stderr, "  a divergent copy of %s on %s, %s, put aside at %s: %s`tarn replica divergent show %d` lists its states\n",
 			command.Printable(cmp.Or(c.GetFormerDataset(), c.GetDataset())), c.GetHost(), bytesText(c.GetUsedBytes()), stampText(c.GetCreatedAt()), spans[i], c.GetGuid())
 	}
 }

@@ -57,7 +57,7 @@ func (a *app) report(err error) int {
 		return int(v)
 	}
 	text := command.ErrorText(err)
-	fmt.Fprintln(a.stderr, "tarn:", command.LocalTimes(withoutField(text, err)))
+	fmt.Fprintln(a.stderr, "tarn:", command.LocalTimes(a.inUsersWords(text, err)))
 	for _, v := range client.Violations(err) {
 		if line := v.GetField() + ": " + v.GetRule(); line != text {
 			fmt.Fprintln(a.stderr, "  "+command.LocalTimes(line))
@@ -75,11 +75,16 @@ func (a *app) report(err error) int {
 // sentences.
 var impliedFields = []string{"id", "share_id", "from_share_id", "snapshot_id", "replica_id", "availability_zone", "consent"}
 
-// withoutField returns the text of an error without the name of a refused field that the user has never typed.
-func withoutField(text string, err error) string {
+// inUsersWords returns the text of an error with the name of a refused field as the flag that the user has typed, or
+// without it if the field is implied.
+func (a *app) inUsersWords(text string, err error) string {
 	for _, v := range client.Violations(err) {
+		line := v.GetField() + ": " + v.GetRule()
 		if connect.CodeOf(err) == connect.CodeFailedPrecondition && slices.Contains(impliedFields, v.GetField()) {
-			return strings.Replace(text, v.GetField()+": "+v.GetRule(), v.GetRule(), 1)
+			return strings.Replace(text, line, v.GetRule(), 1)
+		}
+		if flag := strings.ReplaceAll(v.GetField(), "_", "-"); a.parsed != nil && a.given(flag) {
+			return strings.Replace(text, line, "--"+flag+": "+v.GetRule(), 1)
 		}
 	}
 	return text

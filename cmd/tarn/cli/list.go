@@ -41,6 +41,8 @@ type listedShare struct {
 
 	share   *tarnv1.Share
 	leftOut []*tarnv1.LeftOutDataset
+	// reported is false while the active replica's size is unknown.
+	reported bool
 }
 
 type listedCopy struct {
@@ -101,6 +103,7 @@ func describeShare(s *tarnv1.Share, replicas []*tarnv1.Replica) listedShare {
 		if row.addHistory(r); r.GetId() == s.GetFencing().GetOwnerReplicaId() || isActive(r) && row.Active == "" {
 			row.Dataset, row.Active, row.UsedBytes = datasetOf(r), display.PlaceAmong(r, replicas), r.GetObserved().GetUsedBytes()
 			row.leftOut = r.GetObserved().GetLeftOut()
+			row.reported = r.GetObserved() != nil
 			row.UsedBytes = max(0, row.UsedBytes-leftOutBytes(row.leftOut)-r.GetObserved().GetAsideBytes())
 			continue
 		}
@@ -207,6 +210,9 @@ func (row listedShare) cells() []string {
 		cells[2] += map[bool]string{true: " (backup)", false: " (backup: " + strings.TrimPrefix(display.ServedWord(row.share.GetServing()), "no: ") + ")"}[row.Served]
 	} else if !row.Served {
 		cells[2] += " (served: " + display.ServedWord(row.share.GetServing()) + ")"
+	}
+	if !row.reported {
+		cells[5] = ""
 	}
 	if !row.Oldest.IsZero() {
 		cells[4] = row.Oldest.Local().Format("2006-01-02 15:04")

@@ -34,6 +34,9 @@ type switchover struct {
 
 func (s switchover) place(r *tarnv1.Replica) string { return display.PlaceAmong(r, s.all) }
 
+// owner returns the active replica.
+func (s switchover) owner() *tarnv1.Replica { return s.all[max(0, slices.IndexFunc(s.all, isActive))] }
+
 // Run prints the plan of a promotion, starts it, and waits until the share is served by its former copy.
 func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if c.Reason = cmp.Or(c.Reason, a.Because); c.Force && c.Reason == "" {
@@ -58,7 +61,11 @@ func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
 	if err != nil {
 		return err
 	}
-	a.PrintResult(s.to.GetId(), "%s", promotedText(nameOf(s.share), s.place(s.to), answer, c.Wait))
+	result := promotedText(nameOf(s.share), s.place(s.to), answer, c.Wait)
+	if path := answer.GetReplica().GetObserved().GetMountpoint(); c.Wait && s.changesPath() && path != "" {
+		result += ", at " + command.Printable(path)
+	}
+	a.PrintResult(s.to.GetId(), "%s", result)
 	if c.Force && c.Wait && s.share.GetTree() != nil {
 		return a.printLossesOfMembers(ctx, a.stderr, s.share)
 	}

@@ -24,14 +24,12 @@ func (c *promoteCmd) plan(ctx context.Context, a *app, s switchover) error {
 	if !c.AttestHostIsDown || c.DryRun { // otherwise the attestation is questioned
 		a.warnOfLife(silent.GetSignOfLife())
 	}
-	old := s.place(s.all[max(0, slices.IndexFunc(s.all, isActive))])
+	old := s.place(s.owner())
 	steps := c.plannedSteps(old)
 	if c.Force {
 		steps = append(c.forcedSteps(old, silent, s.share), a.leftBehind(ctx, old, s)...)
 	}
-	if s.share.GetServiceAddress() == nil && len(s.share.GetExportLocations()) > 0 {
-		steps = append(steps, "NFS clients have to mount it from "+s.place(s.to)+" afterwards")
-	}
+	steps = append(steps, s.consequences()...)
 	fmt.Fprintf(a.stderr, "%s:\n  %s\n", s.title(old, silent), strings.Join(steps, "\n  "))
 	if c.DryRun {
 		return a.PrintPlan(preview)
@@ -76,6 +74,39 @@ func (s switchover) title(old string, silent *tarnv1.OwnerSilent) string {
 	return text
 }
 
+// consequences returns the changes that the users of the share notice after the switch.
+func (s switchover) consequences() (lines []string) {
+	if s.to.GetOffsite().GetLocal() {
+		lines = append(lines, "the local copy becomes an ordinary replica, and each replica keeps its own path from now on")
+	}
+	if s.changesPath() {
+		lines = append(lines, "its path changes to the mountpoint of "+command.Printable(datasetOf(s.to)))
+	}
+	var excluded []string
+	for _, d := range s.owner().GetObserved().GetLeftOut() {
+		if d.GetShareId() == "" && !d.GetBelowShare() {
+			excluded = append(excluded, d.GetDataset())
+		}
+	}
+	if len(excluded) > 0 {
+		lines = append(lines, "these datasets are not copied, and stay on "+s.place(s.owner())+": "+command.SomeOf(excluded))
+	}
+	if s.share.GetServiceAddress() == nil && len(s.share.GetExportLocations()) > 0 {
+		lines = append(lines, "NFS clients have to mount it from "+s.place(s.to)+" afterwards")
+	}
+	return lines
+}
+
+// changesPath reports whether the copy of a share in place is mounted elsewhere than the active replica.
+func (s switchover) changesPath() bool {
+	tree := s.share.GetTree()
+	onePath := s.share.GetPath() != "" || tree.GetContainer() && !tree.GetOwnPaths()
+	if onePath && !s.to.GetOffsite().GetLocal() {
+		return false
+	}
+	return datasetOf(s.to) != "" && datasetOf(s.to) != datasetOf(s.owner())
+}
+
 func (c *promoteCmd) plannedSteps(old string) []string {
 	steps := []string{
 		old + " stops writing, sends its last changes, and becomes the copy; nothing is lost",
@@ -95,6 +126,9 @@ func (c *promoteCmd) forcedSteps(old string, silent *tarnv1.OwnerSilent, s *tarn
 		if s.GetTree() != nil {
 			steps = append(steps, membersText(s))
 		}
+	}
+	if silent == nil && (c.MaxLoss != nil || c.FromSnapshot != "" || len(c.LoseSnapshot) > 0) {
+		steps = append(steps, old+" answers, so the copy gets its newest state; limits on the loss apply only if it cannot send")
 	}
 	steps = append(steps, old+" keeps the lost writes as a divergent copy, if it still has them")
 	if c.AttestHostIsDown {

@@ -128,6 +128,9 @@ func (c *recoverFlags) finishBackups(a *app, host string, plan *tarnv1.Recovery,
 		if err != nil {
 			return err
 		}
+		if !c.DryRun {
+			fmt.Fprintf(a.stderr, "%q is back on %s\n", s.GetName(), host)
+		}
 		if c.pool != "" {
 			fmt.Fprintf(a.stderr, "the files of the former root itself, if it had any, are in the dataset %s. To use them, with its key loaded if it has one:\n"+
 				"  for p in readonly=off canmount=on mountpoint=/%[1]s; do zfs set $p %[1]s; done; zfs mount -a\n", s.GetDataset())

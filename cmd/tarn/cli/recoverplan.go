@@ -41,7 +41,7 @@ func printRecovery(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.R
 func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
 	backup := len(s.GetRecorded()) > 0
 	if backup {
-		fmt.Fprintf(w, "  it is the dataset %s on %s, and is not mounted. --dry-run prints the commands that follow its arrival\n", s.GetDataset(), req.GetToHost())
+		fmt.Fprintf(w, "  it is the dataset %s on %s, and arrives without being mounted\n", s.GetDataset(), req.GetToHost())
 	} else if s.GetDataset() != "" {
 		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
 	}
@@ -108,7 +108,8 @@ func printLeft(w io.Writer, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recov
 			tarnv1.LeftReason_LEFT_REASON_BACKUP: "a backup", tarnv1.LeftReason_LEFT_REASON_NO_STATE: "a dataset without such a state, but",
 			tarnv1.LeftReason_LEFT_REASON_NOT_ASKED: "a dataset below it", tarnv1.LeftReason_LEFT_REASON_MOVED: "a dataset that was moved there later,",
 		}[c.GetReason()]
-		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n", c.GetName(), kind, stampText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
+		fmt.Fprintf(w, "left behind: %q, %s with states up to %s. To get it: tarn recover %s --from %s\n",
+			c.GetName(), kind, stampText(c.GetNewestAt()), shellWord(c.GetDataset()), host)
 	}
 	for _, pool := range plan.GetAbsentPools() {
 		fmt.Fprintf(w, "pool %s of %s is not imported, so its copies are not known\n", pool, host)

@@ -82,7 +82,7 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 	}
 	a.reportChosenState(c.At, s.GetTakenAt())
 	if c.Wait {
-		a.SetPending("the snapshot is taken all the same", "`tarn snapshot delete "+s.GetId()+"` removes it")
+		a.SetPending("the snapshot will be taken all the same", "`tarn snapshot delete "+s.GetId()+"` removes it")
 		a.held = blockingHost{share: shareID, by: isActive}
 		if s, err = a.awaitSnapshot(ctx, c.waitFlags, s); err != nil {
 			return err

@@ -47,6 +47,8 @@ func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error
 		return usage("which server is off?").next("make sure that it is, for one that is only cut off goes on taking writes; then `tarn takeover --%s-is-off`",
 			cmp.Or(other.GetName(), "NAME"))
 	}
+	slices.Sort(c.Off)
+	c.Off = slices.CompactFunc(c.Off, strings.EqualFold)
 	node, other, err := c.continueWithoutPeer(ctx, a)
 	if err != nil {
 		return err
@@ -87,9 +89,10 @@ func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (node *ta
 		return nil, nil, err
 	case other == nil || !c.isNamed(other.GetName()) && !c.isNamed(node.GetName()):
 		return node, nil, nil
-	case c.isNamed(node.GetName()) || !other.GetSilent():
-		return nil, nil, fail(exitRefused, "%s is not off: its control-plane node answers", strings.Join(c.Off, " or ")).
-			next("`tarn promote SHARE --to HOST` moves a share without loss")
+	case c.isNamed(node.GetName()):
+		return nil, nil, nodeAnswers(node.GetName())
+	case !other.GetSilent():
+		return nil, nil, nodeAnswers(other.GetName())
 	}
 	verb := "goes"
 	if c.DryRun {
@@ -97,6 +100,11 @@ func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (node *ta
 	}
 	fmt.Fprintf(a.stderr, "the control plane %s on without %s, which joins by itself when it is back\n", verb, other.GetName())
 	return node, other, nil
+}
+
+func nodeAnswers(server string) error {
+	return fail(exitRefused, "%s is not off: its control-plane node answers", server).
+		next("`tarn promote SHARE --to HOST` moves a share without loss. If its agent has stopped, first run `systemctl start tarn-agent` there")
 }
 
 func (c *takeoverCmd) isNamed(server string) bool {

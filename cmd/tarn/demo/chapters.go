@@ -23,6 +23,7 @@ func (s *story) lookAround(ctx context.Context) error {
 	if err := s.tarnEach(ctx, hidden, [][]string{{"dev", "status"}, {"host", "list"}, {"status"}}); err != nil {
 		return err
 	}
+	s.print("   (the output of most commands is left out)\n", "")
 	if err := s.tarn(ctx, typed, "pool", "list"); err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func (s *story) failOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.title("The share's host dies with a file that the copy lacks. The copy takes over by force.")
+	s.title("The copy misses a file, and then the share's host dies. The copy takes over by force.")
 	dir, err := s.mountpoint(ctx, s.second)
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (s *story) failOver(ctx context.Context) error {
 	}
 	s.detail("   %s after the kill; most of it is the wait for the lost host's lease", time.Since(killed).Round(10*time.Millisecond))
 	entries, err := os.ReadDir(dir)
-	if err := s.check(err != nil || len(entries) == 0, "%s has taken its files out of reach, so there is only one writer", lost); err != nil {
+	if err := s.check(err != nil || len(entries) == 0, "the share is no longer mounted on %s, so there is only one writer", lost); err != nil {
 		return err
 	}
 	return s.rejoin(ctx, lost)
@@ -65,7 +65,7 @@ func (s *story) writeUnreplicated(ctx context.Context, heir, dir string) error {
 	if err := s.files.Write(filepath.Join(dir, "written-alone"), 200_000); err != nil {
 		return err
 	}
-	s.say("   the demo writes a file on %s, while the copy's host is down", s.nodeOf(before))
+	s.say("   the demo writes a file on %s, which the copy on %s misses", s.nodeOf(before), heir)
 	return s.until(ctx, "a snapshot has the file", func(ctx context.Context) (bool, error) {
 		now, err := s.replica(ctx, s.second)
 		return now.GetObserved().GetHeadGuid() != before.GetObserved().GetHeadGuid(), err

@@ -13,7 +13,7 @@ import (
 )
 
 func (s *story) goBack(ctx context.Context) error {
-	s.title("Someone in the share deletes a directory, and gets it back from the history.")
+	s.title("At the share's mountpoint, a user deletes a directory and gets it back from the history.")
 	dir, err := s.mountpoint(ctx, s.first)
 	if err != nil {
 		return err
