@@ -54,7 +54,7 @@ func TestManage(t *testing.T) {
 	c.must("snapshot", "unmanage", "monday", "--wait")
 	c.must("access", "allow", "home", "127.0.0.0/8")
 	out := c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--from-dataset", backup, "--dry-run")
-	if !strings.Contains(out, "goes on       at once") {
+	if !strings.Contains(out, "goes on      at once") {
 		t.Errorf("would be\n%s", out)
 	}
 	c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--from-dataset", backup, "--wait")

@@ -152,6 +152,9 @@ func (c *cluster) everyMethodRefuses(before string) {
 	c.unchanged(before)
 }
 
+// cutFields are a host's own texts, which are cut and not refused.
+var cutFields = []protoreflect.FullName{"tarn.v1.ReportRequest.fence_trouble", "tarn.v1.ReportRequest.closed_nfs_addresses"}
+
 // refusesFields breaks one field of the request at a time; the answer names it.
 func (u curl) refusesFields(m protoreflect.MethodDescriptor) (tried int) {
 	u.t.Helper()
@@ -159,7 +162,7 @@ func (u curl) refusesFields(m protoreflect.MethodDescriptor) (tried int) {
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		value, ok := badValue(f)
-		if !ok || f.FullName() == "tarn.v1.ReportRequest.fence_trouble" { // a host's own texts are cut, not refused
+		if !ok || slices.Contains(cutFields, f.FullName()) {
 			continue
 		}
 		tried++

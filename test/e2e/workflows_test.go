@@ -79,7 +79,8 @@ func workflows(t *testing.T, older bool) {
 	replicate := "replicate " + c.firstPool(0) + "/home --from agent1 --to agent2 --allow 192.0.2.0/24"
 	says(codeRefused, replicate+" --copy "+c.firstPool(1)+"/nothing", "next: with --copy none")
 	says(0, replicate+" --copy none --dry-run", "all its files are sent to agent2#"+c.firstPool(0))
-	says(0, replicate, "/backup on agent2 becomes its copy", "in_sync", "tarn:keep=15m:all")
+	says(0, replicate, "/backup on agent2 becomes its copy", "in_sync", "keeps the history 15m:all")
+	says(0, "share show home", "tarn:keep=15m:all")
 	says(0, replicate, "already")
 	says(0, "access list home", "192.0.2.0/24")
 
