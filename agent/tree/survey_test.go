@@ -113,6 +113,20 @@ func TestBackupTakesAllButOtherShares(t *testing.T) {
 	}
 }
 
+func TestBackupOfAPoolCountsDatasetsAsideOnce(t *testing.T) {
+	uses := func(n int64) func(*zfs.Dataset) { return func(d *zfs.Dataset) { d.Used = n } }
+	in := input()
+	in.Root, in.Backup = "p", true
+	in.Datasets = []zfs.Dataset{
+		mounted("p", uses(1000)), mounted("p/home", uses(700)),
+		mounted("p/tarn", uses(200)), mounted("p/tarn/.divergent", uses(200)), mounted("p/tarn/.divergent/one", uses(200)),
+		mounted("p/tarn-past", uses(30)), mounted("p/tarn-past/clone", uses(30)),
+	}
+	if got, _ := Survey(in); got.GetAsideBytes() != 230 || !slices.Equal(found(got), []string{"home"}) {
+		t.Error(got)
+	}
+}
+
 func TestMembersAreFoundByTheirMarks(t *testing.T) {
 	in := input(mounted("p/out", of("out")), mounted("p/t/lost"), mounted("p/t/new name", of("renamed")), mounted("p/t/same", of("same")))
 	for _, name := range []string{"out", "renamed", "same", "lost", "missing"} {
