@@ -51,7 +51,8 @@ func newSystem(s *site, s1, s2 *server) {
 		s1.types("tarn takeover --s2-is-off")
 		s.says(s1.types("tarn setup --invite --returning s2"), "--pool tank")
 		s2 = s.add(fmt.Sprint("s", number), number, true)
-		s2.feed("zpool destroy tank; tar -C /var -x", disk)
+		s2.until("zpool destroy tank") // zfs-fuse may call a pool busy just after its unmount
+		s2.feed("tar -C /var -x", disk)
 		s2.types("zpool import -f tank", "import", "import -d /var")
 		s2.types("tarn setup --rejoin TOKEN --pool tank")
 		s2.types("tarn host failback s2")
