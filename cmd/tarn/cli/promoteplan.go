@@ -90,6 +90,7 @@ func (s switchover) consequences() (lines []string) {
 	}
 	if len(excluded) > 0 {
 		lines = append(lines, "these datasets are not copied, and stay on "+s.place(s.owner())+": "+command.SomeOf(excluded))
+		lines = append(lines, "those of them that are mounted inside the tree are unmounted")
 	}
 	if s.share.GetServiceAddress() == nil && len(s.share.GetExportLocations()) > 0 {
 		lines = append(lines, "NFS clients have to mount it from "+s.place(s.to)+" afterwards")

@@ -34,7 +34,7 @@ func (c *OffsiteWaitCmd) Run(ctx context.Context, a *App) error {
 	})
 }
 
-// lack is what keeps an off-site host from being up to date, with the advice for it. It is zero if nothing does.
+// lack is the reason why an off-site host is not up to date, with the advice for it. It is zero if there is none.
 type lack struct{ text, next string }
 
 // lacks compares the host with the time at which the wait began.

@@ -116,7 +116,7 @@ func (c *SetupCmd) checkToken(i install.Invitation) error {
 	return nil
 }
 
-// setting is a flag that describes the machine. wanted is its value, and present is what the machine has.
+// setting is a flag that describes the machine. wanted is its value, and present is that of the machine.
 type setting struct{ flag, wanted, present, change string }
 
 // checkPresent refuses each flag that differs from a machine that is set up, unless the command changes that setting.

@@ -75,7 +75,7 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
 }
 
-// nfsPreparations says what install.Server.PrepareNFS does for each server.
+// nfsPreparations describes the work of install.Server.PrepareNFS for each server.
 var nfsPreparations = map[string]string{
 	"kernel":  "enable and start the kernel's NFS server, nfs-server.service",
 	"ganesha": "let the helper run NFS-Ganesha\nit gives tarn-helper.service the drop-in ganesha.conf",
