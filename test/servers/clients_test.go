@@ -50,7 +50,8 @@ func (s *site) setUp() {
 	s.giveAddresses()
 }
 
-// TestUpgrade sets up the last release, and upgrades it under its clients. A stop and a takeover follow.
+// TestUpgrade sets up the last release, and upgrades it under its clients, with a takeover between the two servers.
+// A stop and another takeover follow.
 func TestUpgrade(t *testing.T) {
 	s := newSite(t, true)
 	s.step("setup", func() {
@@ -65,9 +66,15 @@ func TestUpgrade(t *testing.T) {
 		s.until(s1, replicateTree)
 		s.giveAddresses()
 	})
-	s.step("upgrade", func() {
+	s.step("first upgrade", func() {
 		w := s.writeAll()
 		s.sh(s2, install)
+		s.until(s1, "tarn check")
+		w.endWithLocks(s1)
+	})
+	s.step("takeover in the middle", s.takeoverFromLastRelease)
+	s.step("second upgrade", func() {
+		w := s.writeAll()
 		s.sh(s1, install)
 		s.until(s1, "test $(grep -l mountpoint=/run /etc/exports.d/tarn-* | wc -l) = 3 && tarn check")
 		w.endWithLocks(s1)
@@ -82,6 +89,26 @@ func TestUpgrade(t *testing.T) {
 		w.endWithLocksOf(s1, movingShare, movingMember)
 	})
 	s.step("takeover", s.takeoverAfterShutdown)
+}
+
+// takeoverFromLastRelease moves the writers of the service addresses to the upgraded s2. Then s1 returns with the last
+// release, and gets the shares back.
+func (s *site) takeoverFromLastRelease() {
+	s.sh(client, "umount -R /mnt/*")
+	s.sh(s2, printKey+" | zfs load-key tank/srv/ann")
+	s.until(s2, "! tarn share show srv | grep 'has no key' && tarn check")
+	w := s.write(movingShare, movingMember)
+	s.do("halt", string(s1))
+	s.until(s2, "tarn takeover --s1-is-off")
+	w.goOn()
+	s.do("on", string(s1))
+	s.until(s1, "zfs get -H keystatus tank/srv/ann | grep -w available || zfs load-key tank/srv/ann </root/key")
+	s.until(s2, "tarn check")
+	s.until(s2, "tarn promote home --to s1")
+	s.until(s2, "tarn promote srv --to s1")
+	w.end(s1)
+	s.sh(client, "umount -R /mnt/*")
+	s.until(s2, "zfs unload-key tank/srv/ann")
 }
 
 // TestClientsWait takes the clients through boots of their server, and then through the ends of its leases.

@@ -12,7 +12,7 @@ const (
 	packageOfGate = "TestPackageContents|TestFreshMachine"
 
 	// The tests of test/e2e that need root or the sources, those of the suite alerts, and those that use other people's clients.
-	e2eOfRoot    = "TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade"
+	e2eOfRoot    = "TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade|TestUpgradeDropsSavedRights"
 	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestSilencedHostHidesNoShare|TestWhyCopiesAreBehind"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
@@ -56,6 +56,7 @@ var suites = []suite{
 		step{name: "sequential", packages: sequential, short: true, race: true}),
 	onHost("model", step{packages: sequential + " ./test ./test/model/... ./test/suites"}),
 	{name: "sim", fresh: true, steps: []step{{packages: "./test/sim", flags: "-timeout 1h", args: "-seeds 800 -trees 200"}}},
+	{name: "sim-release", fresh: true, steps: []step{{packages: "./test/sim", flags: "-timeout 2h", args: "-seeds 2000 -trees 200"}}},
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
 		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
