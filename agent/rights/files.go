@@ -140,7 +140,8 @@ func (s *savedRights) read(id string) (rightFile, bool) {
 		return rightFile{}, false
 	}
 	right, sameBoot := saved.Right, saved.Machine == s.machine
-	afterBoot := right.Terms.AfterBoot && !s.copied.isFollowed(as) && !s.copied.covers(right) // 0.7 has saved it during a first copy
+	s.copied.note(as) // 0.7 kept no such record, and saved a right for the next boot during a first copy
+	afterBoot := right.Terms.AfterBoot && !s.copied.covers(right)
 	lasts := afterBoot || sameBoot && (right.Standing || right.Until > s.cfg.Clock() || len(right.Terms.Copies) > 0)
 	_, here := s.cfg.Pool(as.GetPool())
 	return rightFile{right, as, !sameBoot}, lasts && here && !as.GetReverting() && s.machine != "" && as.GetReplicaId() == id
@@ -151,7 +152,7 @@ func (s *savedRights) wake(use bool) (resumed []*tarnv1.Assignment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, file := range s.files {
-		if file.dormant && file.as != nil && use {
+		if file.dormant && file.as != nil && use && !s.copied.covers(file.right) { // its group's file may have been read after its own
 			s.keeper.Resume(file.right)
 			resumed = append(resumed, file.as)
 		}

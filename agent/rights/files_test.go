@@ -69,7 +69,7 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 	} {
 		s := &savedRights{dir: t.TempDir(), machine: "one", files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
 		s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
-		s.copied.host, s.copied.saved = "own", map[string]bool{"formerly": true}
+		s.copied.dir, s.copied.host, s.copied.saved = t.TempDir(), "own", map[string]bool{"formerly": true}
 		right := lease.Right{Standing: true, Terms: lease.Terms{AfterBoot: true}}
 		right.ReplicaID, c.as.ReplicaId, c.as.Pool = id, id, "tank"
 		if err := s.write(right, c.as); err != nil {
@@ -79,5 +79,33 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 		if _, lasts := s.read(id); lasts != c.lasts {
 			t.Errorf("%s: lasts %t", id, lasts)
 		}
+	}
+}
+
+// 0.7 has saved these rights while the first copy of a group began, before its member had a copy.
+func TestMemberOfACopiedGroupWaitsAfterAnUpgradeAndABoot(t *testing.T) {
+	keeper, err := lease.NewKeeper(lease.Config{HostID: "own", SessionID: "s", Renewer: renewer{}, Every: time.Second, Margin: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &savedRights{dir: t.TempDir(), machine: "one", keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
+	s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
+	s.copied.dir, s.copied.host, s.copied.saved = t.TempDir(), "own", map[string]bool{}
+	for _, c := range []struct {
+		id, group string
+		peers     []*tarnv1.Peer
+	}{{"alone", "alone", nil}, {"member", "root", nil}, {"root", "root", []*tarnv1.Peer{{HostId: "other"}}}} {
+		right := lease.Right{Standing: true, Terms: lease.Terms{List: lease.List{Owner: c.group}, AfterBoot: true}}
+		right.ReplicaID, right.Epoch = c.id, 1
+		if err := s.write(right, &tarnv1.Assignment{ReplicaId: c.id, Pool: "tank", Peers: c.peers}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.machine = "two"
+	if _, err := s.load(nil); err != nil {
+		t.Fatal(err)
+	}
+	if woken := s.wake(true); len(woken) != 1 || woken[0].GetReplicaId() != "alone" {
+		t.Errorf("the host serves %v, want only the share without a copy", woken)
 	}
 }
