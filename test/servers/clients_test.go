@@ -69,7 +69,7 @@ func TestUpgrade(t *testing.T) {
 	s.step("first upgrade", func() {
 		w := s.writeAll()
 		s.sh(s2, install)
-		s.until(s1, "tarn check")
+		s.until(s1, "tarn check || "+onlyUpgradeDue)
 		w.endWithLocks(s1)
 	})
 	s.step("takeover in the middle", s.takeoverFromLastRelease)
@@ -91,24 +91,37 @@ func TestUpgrade(t *testing.T) {
 	s.step("takeover", s.takeoverAfterShutdown)
 }
 
+// onlyUpgradeDue holds if the only problem is the one that an upgraded leader has with an old node.
+const onlyUpgradeDue = "tarn check | grep 'WARNING - the cluster stays at command version.* warning=1;'"
+
 // takeoverFromLastRelease moves the writers of the service addresses to the upgraded s2. Then s1 returns with the last
 // release, and gets the shares back.
 func (s *site) takeoverFromLastRelease() {
-	s.sh(client, "umount -R /mnt/*")
+	const unmountAll = "umount -a -t nfs,nfs4"
+	s.setHandlesOnLoss("keep") // by default, every takeover gives the clients stale handles
+	s.sh(client, unmountAll)
 	s.sh(s2, printKey+" | zfs load-key tank/srv/ann")
-	s.until(s2, "! tarn share show srv | grep 'has no key' && tarn check")
+	s.until(s2, "! tarn share show srv | grep 'has no key' && { tarn check || "+onlyUpgradeDue+"; }")
 	w := s.write(movingShare, movingMember)
 	s.do("halt", string(s1))
 	s.until(s2, "tarn takeover --s1-is-off")
 	w.goOn()
 	s.do("on", string(s1))
 	s.until(s1, "zfs get -H keystatus tank/srv/ann | grep -w available || zfs load-key tank/srv/ann </root/key")
-	s.until(s2, "tarn check")
+	s.until(s2, "test $(tarn replica list | grep -c 'in_sync.* s1@') -ge 2")
+	// ZFS counts the import of an open intent log as a write, so a loss can be stated. w.end proves that there is none.
+	s.until(s2, onlyUpgradeDue+` || for share in home srv; do
+		tarn share acknowledge-loss $share; tarn replica divergent purge $share --reason checked --yes; false; done`)
 	s.until(s2, "tarn promote home --to s1")
 	s.until(s2, "tarn promote srv --to s1")
 	w.end(s1)
-	s.sh(client, "umount -R /mnt/*")
+	s.sh(client, unmountAll)
 	s.until(s2, "zfs unload-key tank/srv/ann")
+	s.setHandlesOnLoss("break")
+}
+
+func (s *site) setHandlesOnLoss(rule string) {
+	s.sh(s2, "for share in home srv; do tarn -q share set $share -e tarn:fsid_on_loss="+rule+"; done")
 }
 
 // TestClientsWait takes the clients through boots of their server, and then through the ends of its leases.
