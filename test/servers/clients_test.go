@@ -97,7 +97,7 @@ const onlyUpgradeDue = "tarn check | grep 'WARNING - the cluster stays at comman
 // takeoverFromLastRelease moves the writers of the service addresses to the upgraded s2. Then s1 returns with the last
 // release, and gets the shares back.
 func (s *site) takeoverFromLastRelease() {
-	const unmountAll = "umount -a -t nfs,nfs4"
+	const unmountAll = "for dir in /mnt/*; do ! mountpoint -q $dir || umount -R $dir; done"
 	s.setHandlesOnLoss("keep") // by default, every takeover gives the clients stale handles
 	s.sh(client, unmountAll)
 	s.sh(s2, printKey+" | zfs load-key tank/srv/ann")
