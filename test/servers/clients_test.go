@@ -109,7 +109,7 @@ func (s *site) takeoverFromLastRelease() {
 	s.do("on", string(s1))
 	s.until(s1, "zfs get -H keystatus tank/srv/ann | grep -w available || zfs load-key tank/srv/ann </root/key")
 	s.until(s2, "test $(tarn replica list | grep -c 'in_sync.* s1@') -ge 2")
-	// ZFS counts the import of an open intent log as a write, so a loss can be stated. w.end proves that there is none.
+	// After a boot ZFS counts a few KiB as written, so a loss can be stated. w.end proves that there is none.
 	s.until(s2, onlyUpgradeDue+` || for share in home srv; do
 		tarn share acknowledge-loss $share; tarn replica divergent purge $share --reason checked --yes; false; done`)
 	s.until(s2, "tarn promote home --to s1")
