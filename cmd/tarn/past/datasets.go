@@ -89,11 +89,12 @@ func listDatasets(ctx context.Context) (host *zfs.Host, all []zfs.Dataset, err e
 	return host, all, ctx.Err()
 }
 
-// placeDatasets returns the shares and the other mounted datasets by each of their paths.
+// placeDatasets returns the shares and the other mounted datasets by each of their paths. An off-site host also has the
+// copies of former members, so a path goes to the member that has got its name last.
 func placeDatasets(all []zfs.Dataset, copyPaths map[string]string) map[string]replicas {
 	rank := func(d zfs.Dataset) []int64 {
 		flag := map[bool]int64{true: -1}
-		return []int64{flag[isShare(d)], flag[d.Mounted], flag[!d.ReadOnly], -int64(d.CreateTXG)}
+		return []int64{flag[isShare(d)], flag[d.Mounted], flag[!d.ReadOnly], -lastStay(d).From.Unix(), -int64(d.CreateTXG)}
 	}
 	slices.SortStableFunc(all, func(a, b zfs.Dataset) int { return slices.Compare(rank(a), rank(b)) })
 	key := func(d zfs.Dataset) string {

@@ -20,6 +20,12 @@ import (
 
 func idOf(d zfs.Dataset) string { return asof.ID(d.Local(naming.MarkShare)) }
 
+// lastStay returns the last stay that a member has recorded of itself, or the zero value.
+func lastStay(d zfs.Dataset) asof.Stay {
+	_, journal := asof.Parse(d.Local(naming.MarkStays))
+	return journal.Last(idOf(d))
+}
+
 func reasonOf(d zfs.Dataset) tarnv1.DivergentReason {
 	return tarnv1.DivergentReason(tarnv1.DivergentReason_value["DIVERGENT_REASON_"+strings.ToUpper(d.Local(naming.MarkReason))])
 }

@@ -31,3 +31,21 @@ func TestStatesOfAFormerMemberWithTwoCopies(t *testing.T) {
 		}
 	}
 }
+
+// The member y was destroyed, and then the older member db was renamed to y. An off-site host has copies of both.
+func TestPresentMemberGetsThePathOfAFormerOne(t *testing.T) {
+	offsiteCopy := func(id string, created uint64, stays string) zfs.Dataset {
+		return zfs.Dataset{Name: "box/tarn/" + id, CreateTXG: created, User: map[string]zfs.Property{
+			naming.MarkShare: {Value: id, Source: zfs.SourceLocal},
+			naming.MarkStays: {Value: "root|" + stays, Source: zfs.SourceLocal},
+		}}
+	}
+	all := []zfs.Dataset{
+		offsiteCopy("root", 1, "root,100,0,|former,200,300,y"),
+		offsiteCopy("present", 2, "present,100,0,db|present,400,0,y"),
+		offsiteCopy("former", 3, "former,200,0,y"),
+	}
+	byDir := placeDatasets(all, map[string]string{"box/tarn/root": "/t", "box/tarn/present": "/t/y", "box/tarn/former": "/t/y"})
+	equal(t, idOf(byDir["/t/y"][0]), "present")
+	equal(t, idOf(byDir["/box/tarn/former"][0]), "former")
+}
