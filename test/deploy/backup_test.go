@@ -48,6 +48,27 @@ func continuesAfterRestore(s1 *server) {
 	s1.sh("tarn file restore /usb/tank/data/file --to /var/tmp/restored; grep restored /var/tmp/restored")
 }
 
+// twoBackups has two servers whose datasets have the same names. The off-site host must not give one's file for the other's.
+func twoBackups(s *site) {
+	s1, s2, box := s.add("s1", 1, true), s.add("s2", 2, true), s.add("box", 9, true)
+	s1.types("tarn setup --pool tank")
+	s1.types("tarn setup --invite")
+	s2.types("tarn setup --join TOKEN --pool tank")
+	s1.types("tarn setup --invite --offsite")
+	box.types("tarn setup --join TOKEN --pool tank")
+	for _, v := range []*server{s1, s2} {
+		v.sh(`zfs create tank/sys; for d in etc $(hostname); do zfs create tank/sys/$d; hostname >/tank/sys/$d/file; done
+			tarn replicate -r tank/sys --backup --to box`)
+	}
+	box.refuses("tarn file restore /tank/sys/etc/file --to /var/tmp", "s2-sys/etc, sys/etc")
+	box.refuses("tarn file restore /tank/sys --to /var/tmp", "tarn offsite mount")
+	box.sh(`tarn offsite mount s2-sys/etc /mnt/etc; grep -x s2 /mnt/etc/file; tarn offsite unmount /mnt/etc
+		for host in s1 s2; do tarn file restore /tank/sys/$host --to /var/tmp; grep -x $host /var/tmp/$host/file; done`)
+	// The host's own datasets below such a path stay within reach.
+	box.sh(`zfs create -o mountpoint=/tank/sys/etc/own tank/own; cd /tank/sys/etc/own; echo box >file; zfs snapshot tank/own@1
+		tarn file restore file --to /var/tmp/own; grep -x box /var/tmp/own`)
+}
+
 // diskAlone loses the only server. A machine with another name brings its pool back from the disk, and goes on.
 func diskAlone(s *site) {
 	s1 := s.add("s1", 1, true)

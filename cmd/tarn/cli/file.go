@@ -259,9 +259,13 @@ func skipped(a *app, done past.Result) error {
 
 // withStates calls do with the states of a path, and shows progress until do ends that or returns.
 func (a *app) withStates(ctx context.Context, path string, do func(t *past.Tree, endProgress func()) error) error {
-	t, err := past.Open(ctx, path, local.HomePaths(ctx))
+	homes := local.ReadHomes(ctx)
+	t, err := past.Open(ctx, path, homes.ByDataset())
 	if err != nil {
 		return past.Explain(err)
+	}
+	if err := homes.CheckUnique(t.CopyDirs()); err != nil {
+		return cmp.Or(err, t.Close())
 	}
 	endProgress := a.showWork(t)
 	err = do(t, endProgress)

@@ -60,25 +60,6 @@ func (b box) copies(ctx context.Context, a *App, share string) ([]offsite.Copy, 
 	return copiesOf(all, share)
 }
 
-// HomePaths returns, by dataset, the paths that the copies of an off-site host have at home. It returns nil on other
-// machines, and without root.
-func HomePaths(ctx context.Context) (paths map[string]string) {
-	_ = onBox(func(b box) error { // without them each copy still has its own mountpoint
-		all, _, err := b.Copies(ctx)
-		paths = map[string]string{}
-		for _, c := range all {
-			if !c.Divergent {
-				paths[c.Name] = c.Label.GetPath()
-			}
-			if source := c.Source().GetName(); source != "" && !c.Divergent { // the mountpoints of a system would hide this host's own
-				paths[c.Name] = "/" + source
-			}
-		}
-		return err
-	})
-	return paths
-}
-
 // copiesOf returns those of the copies that are of the share with that name or id, or else with that dataset or path.
 func copiesOf(all []offsite.Copy, share string) ([]offsite.Copy, error) {
 	matches := func(c offsite.Copy) bool { return c.ShareName == share || c.ShareID == share }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -136,6 +137,17 @@ func (t *Tree) Live() bool { return t.own.live }
 
 // Top returns the top directory of the share or member.
 func (t *Tree) Top() string { return t.own.dir }
+
+// CopyDirs returns the sorted top directories of the file systems at and below Path whose present files are not here.
+func (t *Tree) CopyDirs() (dirs []string) {
+	for _, f := range append(slices.Collect(maps.Values(t.below)), t.own) {
+		if !f.live {
+			dirs = append(dirs, f.dir)
+		}
+	}
+	slices.Sort(dirs)
+	return dirs
+}
 
 // Oldest returns the time of the oldest state, or zero.
 func (t *Tree) Oldest() time.Time { return t.own.oldest() }
