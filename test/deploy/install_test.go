@@ -93,6 +93,8 @@ func deaths(s *site, s1, s2 *server) {
 	s2.on()
 	s2.isBack()
 
+	// The last write reaches no copy.
+	s1.cable("down")
 	s1.sh("echo last >/tank/home/last; zfs snapshot tank@last") // zfs-fuse forgets what was only synced
 	s1.off()
 	s2.takesNoWrites(home)
@@ -103,7 +105,8 @@ func deaths(s *site, s1, s2 *server) {
 	s1.isBack()
 	s1.takesNoWrites(home)
 	s1.types("tarn promote home --to s1")
-	s1.until("grep new /tank/home/new && { grep last /tank/home/last || tarn status | grep -E 'divergent cop(y is|ies are) kept'; }")
+	s1.until("grep new /tank/home/new && tarn status | grep '1 divergent copy may have writes'")
+	s1.sh("d=$(zfs list -H -o name | grep divergent/); zfs mount $d; grep last $(zfs get -H -o value mountpoint $d)/last; zfs unmount $d")
 
 	// The owner is installed anew, from what was kept elsewhere.
 	s1.sh("tarn operator snapshot save /root/backup; cp -r /var/lib/tarn/pki /root/pki; dpkg --purge tarn")

@@ -12,7 +12,7 @@ func waysOut(s *site, s1, s2 *server) {
 	s1.sh("zfs create tank/mail; echo letter >/tank/mail/f")
 	types := s1.sh("tarn share-type list -q")
 	s.says(s1.sh("exec 3</tank/mail/f; tarn replicate tank/mail --to s2#usb --dry-run"), "with its files open", "sent to s2#usb", "dataset usb/mail")
-	s1.refuses("tarn replicate tank/mail --to s2#tiny --dry-run", "no room")
+	s1.refuses("tarn replicate tank/mail --to s2#tiny --dry-run", "and needs 1 GiB")
 	if now := s1.sh("tarn share-type list -q; ! tarn share show mail 2>/dev/null"); now != types {
 		s.t.Errorf("a dry run has changed the share types from %q to %q", types, now)
 	}
