@@ -142,8 +142,8 @@ func (r *replication) chooseSecondPool() error {
 	source, _, _ := strings.Cut(r.req.GetDataset(), "/")
 	named, _, _ := strings.Cut(cmp.Or(r.req.GetInto(), r.copyDataset()), "/")
 	if r.pool = cmp.Or(r.pool, named); r.pool == "" || r.pool == source {
-		return refuse(connect.CodeInvalidArgument, "%s is on host %s already", r.req.GetDataset(), r.to.GetName()).
-			next("name another host, or a second pool of this one: --to %s#POOL", r.to.GetName())
+		return refuse(connect.CodeInvalidArgument, "%s and its copy would both be on host %s", r.req.GetDataset(), r.to.GetName()).
+			next("name another host, or a second pool of this one: --to %s#POOL; if the dataset is on another host, name that with --from", r.to.GetName())
 	}
 	return nil
 }

@@ -300,7 +300,7 @@ func (a *app) showWork(t *past.Tree) (end func()) {
 
 // nameOtherHosts adds to the error about a missing state which hosts have older ones, if the cluster tells.
 func (a *app) nameOtherHosts(ctx context.Context, t *past.Tree, missing error) error {
-	hint := "a copy may keep older states: `tarn history SHARE` names its host, on which root can run this command"
+	hint := "a copy may keep older states: on a server, `tarn history SHARE` names its host, on which root can run this command"
 	ctx, cancel := context.WithTimeout(ctx, command.LeaderPatience)
 	defer cancel()
 	if _, err := a.client(); err == nil {

@@ -130,7 +130,7 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	}
 	if c.offsite {
 		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
-		fmt.Fprintln(w, "  that copy may be a day behind, and is never mounted or promoted; `tarn replica set --help` has its settings")
+		fmt.Fprintln(w, "  that copy may be a day behind, and is never served or promoted; `tarn replica set --help` has its settings")
 		return
 	}
 	if c.KeepCopy != "" {
