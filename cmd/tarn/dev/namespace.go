@@ -64,7 +64,13 @@ func inNamespaceOf(pid int, start func() error) error {
 func onThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked, so that the thread exits with the goroutine
+		runtime.LockOSThread() // so that the thread exits with the goroutine
+		if unix.Gettid() == os.Getpid() {
+			// The main thread never exits. This process would stay in a host's namespace, and be ended with the host.
+			defer runtime.UnlockOSThread()
+			done <- onThread(f)
+			return
+		}
 		done <- f()
 	}()
 	return <-done
