@@ -100,6 +100,7 @@ func (f *workerFactory) commonConfig() replicate.Config {
 		AwaitParents:   f.replicas.AwaitParents,
 		AwaitGroup:     f.replicas.AwaitGroup,
 		MembersMounted: f.replicas.MembersMounted,
+		LiesInMember:   f.replicas.LiesInMember,
 		Pause:          f.pause,
 
 		Publish: f.publish,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -65,6 +66,27 @@ func (s *Store) reseal(earlier, next Record) {
 			s.cfg.Unsealed(dir, err)
 		}
 	}
+}
+
+// isNested reports whether the directory of a claim lies in another member. The agent knows of members that have not
+// claimed yet. Without a path it can only guess by their names, and the record of the parent knows better.
+func (s *Store) isNested(p Place, found string) bool {
+	parent, _ := s.Of(path.Dir(p.Dataset))
+	refuted := p.Path == "" && found != "" && p.isFellow(parent) && parent.mountpoint() != ""
+	return p.Nested && !refuted || len(s.enclosing(p, cmp.Or(p.Path, found))) > 0
+}
+
+// unsealInside ends the seals of the members whose directories have come to lie in another one. They would be in the way
+// of its mount, and its own seal protects them.
+func (s *Store) unsealInside(outer Record) (err error) {
+	for _, inner := range s.fellows(outer.Place) {
+		if outer.mountpoint() != "" && strings.HasPrefix(inner.sealed(), outer.mountpoint()+"/") {
+			s.reseal(inner, Record{})
+			inner.Nested = true
+			err = errors.Join(err, s.replace(inner.Replica, &inner))
+		}
+	}
+	return err
 }
 
 func (r Record) mountpoint() string { return cmp.Or(r.Path, r.Found) }

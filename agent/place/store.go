@@ -181,7 +181,7 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 	if err != nil {
 		return err
 	}
-	p.Nested = p.Nested || len(s.enclosing(p, cmp.Or(p.Path, found.mountpoint))) > 0
+	p.Nested = s.isNested(p, found.mountpoint)
 	next := Record{Place: p, GUID: found.guid, Found: found.mountpoint, Original: earlier.Original}
 	if !found.exists && earlier.Dataset == p.Dataset { // it is put aside, and will be made anew
 		next.Found = earlier.Found
@@ -202,7 +202,7 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 	if s.reseal(earlier, next); earlier.Place == p && earlier.Found == next.Found && earlier.GUID == next.GUID {
 		return nil
 	}
-	return s.replace(p.Replica, &next)
+	return cmp.Or(s.replace(p.Replica, &next), s.unsealInside(next))
 }
 
 // Recall records a place from an earlier installation, without checks. It requires root.

@@ -86,6 +86,8 @@ type Config struct {
 	AwaitGroup func(*tarnv1.Assignment) error
 	// MembersMounted reports whether all assigned members of a replica's group are mounted. It may be nil.
 	MembersMounted func(*tarnv1.Assignment) bool
+	// LiesInMember reports whether the mountpoint of a replica lies in another member of its group. It may be nil.
+	LiesInMember func(*tarnv1.Assignment) bool
 	// Pace delays pulls, and Hold limits retention; both optional.
 	Pace Pace
 	Hold func() retention.Hold

@@ -86,7 +86,7 @@ func (s *state) claimDue() bool {
 // mountpoint, and the error is reported.
 func (w *Worker) claim(ctx context.Context) error {
 	s := &w.s
-	dir, nested := s.wantedPath(), strings.Contains(s.a.GetMemberName(), "/")
+	dir, nested := s.wantedPath(), w.cfg.LiesInMember != nil && w.cfg.LiesInMember(s.a)
 	next := placement{granted: true, wanted: dir, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
 	refused := w.home().Claim(ctx, dir, nested)
 	if _, taken := errors.AsType[place.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {

@@ -46,6 +46,20 @@ func (w *Set) MembersMounted(as *tarnv1.Assignment) bool {
 	})
 }
 
+// LiesInMember implements replicate.Config.LiesInMember. It goes by the assignments, since the outer member may claim its
+// place later. A member without a path inherits its mountpoint.
+func (w *Set) LiesInMember(as *tarnv1.Assignment) bool {
+	return as.GetMemberName() != "" && slices.ContainsFunc(w.Assignments(), func(outer *tarnv1.Assignment) bool {
+		switch {
+		case outer.GetGroupId() != as.GetGroupId() || outer.GetPool() != as.GetPool() || outer.GetContainer() != "":
+			return false
+		case outer.GetPath() == "" || as.GetPath() == "":
+			return strings.HasPrefix(as.GetDataset(), outer.GetDataset()+"/")
+		}
+		return strings.HasPrefix(as.GetPath(), outer.GetPath()+"/")
+	})
+}
+
 // AwaitGroup implements replicate.Config.AwaitGroup. The programs that are bound to a group stop first. A container
 // has no mount that its members would keep busy, so it waits for them here.
 func (w *Set) AwaitGroup(as *tarnv1.Assignment) error {
