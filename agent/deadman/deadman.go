@@ -1,6 +1,7 @@
 package deadman
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"path"
@@ -23,16 +24,16 @@ func Run(dir string, log *slog.Logger) error {
 // orders, and fences only ZFS datasets at or below those in within, and claimed ones in place.
 func RunWithin(dir string, within []string, log *slog.Logger) error {
 	steps := newFencer(dir)
-	return lease.DeadmanMain(dir, func(t lease.Target, grace time.Duration) error {
+	return lease.DeadmanMain(dir, func(lapse context.Context, t lease.Target, grace time.Duration) error {
 		if t.Container.Root != "" && !place.Handed(dir, t.Container.Root, true) {
 			t.Container = lease.Container{}
 		}
 		if t.Engine == conf.StorageZFS && t.Replica != "" {
-			return steps.fence(t, grace)
+			return steps.fence(lapse, t, grace)
 		}
 		for _, root := range within {
 			if (t.Engine == conf.StorageZFS || t.Engine == conf.TargetAddress) && (t.Dataset == root || strings.HasPrefix(t.Dataset, root+"/")) {
-				return steps.fence(t, grace)
+				return steps.fence(lapse, t, grace)
 			}
 		}
 		return fmt.Errorf("dataset %s is not below %s: it is not this agent's", path.Clean(t.Dataset), strings.Join(within, ", "))

@@ -40,8 +40,8 @@ type fencer struct {
 	recorded func(dir, replica string) (dataset string, claimed bool, err error)
 	locate   func(ctx context.Context, replica, recorded string) string
 	sever    func(ctx context.Context, replica, dataset string) error
-	// kill ends the bound programs: an unmount does not end writes to open files.
-	kill               func(ctx context.Context, replica string) error
+	// kill ends the bound programs: an unmount does not end writes to open files. The kill may outlast ctx, but not lapse.
+	kill               func(ctx, lapse context.Context, replica string) error
 	dataset, newcomers func(lease.Target) error
 }
 
@@ -54,8 +54,8 @@ func newFencer(dir string) fencer {
 
 // fence makes a dataset inaccessible. grace is the time until another host may serve it, or 0 if that is unknown.
 // Clients are cut off first, so that they wait and get no errors. The file system is fenced after half of grace at the
-// latest, even if that has failed or hangs.
-func (f fencer) fence(t lease.Target, grace time.Duration) error {
+// latest, even if that has failed or hangs. lapse ends when the lease returns.
+func (f fencer) fence(lapse context.Context, t lease.Target, grace time.Duration) error {
 	if t.Engine == conf.TargetAddress {
 		return inTime(func(ctx context.Context) error { return gluster.Sever(ctx, f.dir, t.Dataset) })
 	}
@@ -72,7 +72,7 @@ func (f fencer) fence(t lease.Target, grace time.Duration) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		cut = f.cutOff(cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
+		cut = f.cutOff(lapse, cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
 	}()
 	current, doubt := f.current(headStart, t)
 	select {
@@ -94,9 +94,9 @@ func (f fencer) current(ctx context.Context, t lease.Target) (_ lease.Target, do
 }
 
 // cutOff disconnects the NFS clients of a dataset, and kills its bound programs.
-func (f fencer) cutOff(replica, dataset string) error {
+func (f fencer) cutOff(lapse context.Context, replica, dataset string) error {
 	return inTime(func(ctx context.Context) error {
-		return together(func() error { return f.sever(ctx, replica, dataset) }, func() error { return f.kill(ctx, replica) })
+		return together(func() error { return f.sever(ctx, replica, dataset) }, func() error { return f.kill(ctx, lapse, replica) })
 	})
 }
 
@@ -112,17 +112,21 @@ func (f fencer) fenceStorage(t lease.Target, doubt bool) error {
 }
 
 // lasting lets a kill go on after its attempt has timed out, and the next attempt waits for the same one. It takes several
-// calls of systemctl, so on a slow host attempts that each began anew would never get as far as the signal.
-func lasting(kill func(ctx context.Context, replica string) error) func(context.Context, string) error {
+// calls of systemctl, so on a slow host attempts that each began anew would never get as far as the signal. The kill
+// ends with the lapse, because the agent then starts the programs again.
+func lasting(kill func(ctx context.Context, replica string) error) func(ctx, lapse context.Context, replica string) error {
 	var running singleflight.Group
-	return func(ctx context.Context, replica string) error {
+	return func(ctx, lapse context.Context, replica string) error {
 		ended := running.DoChan(replica, func() (any, error) {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
+			ctx, cancel := context.WithTimeout(lapse, killTimeout)
 			defer cancel()
 			return nil, kill(ctx, replica)
 		})
 		select {
 		case result := <-ended:
+			if lapse.Err() != nil {
+				return nil
+			}
 			return result.Err
 		case <-ctx.Done():
 			return fmt.Errorf("the bound programs are not killed yet: %w", ctx.Err())

@@ -25,7 +25,7 @@ func TestDeadmanFindsAShareThatWasTakenOver(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := newFencer(dir).cutOff("r1", "tank/tarn/r1"); err != nil {
+	if err := newFencer(dir).cutOff(t.Context(), "r1", "tank/tarn/r1"); err != nil {
 		t.Error(err)
 	}
 	if got, err := os.ReadFile(called); err != nil || string(got) != "-u 10.0.0.1:/srv/home\n" {

@@ -51,7 +51,7 @@ func (s *troubledSteps) fencer() fencer {
 			return name
 		},
 		sever:     func(_ context.Context, id, _ string) error { return s.run("sever", id, nil) },
-		kill:      func(_ context.Context, id string) error { return s.run("kill", id, nil) },
+		kill:      func(_, _ context.Context, id string) error { return s.run("kill", id, nil) },
 		dataset:   func(t lease.Target) error { return s.run("dataset", t.Replica, nil) },
 		newcomers: func(t lease.Target) error { return s.run("newcomers", t.Replica, nil) },
 	}
@@ -91,7 +91,8 @@ func checkFence(t *testing.T, s *troubledSteps, shares int) {
 	start, told := time.Now(), time.Duration(0)
 	_ = lease.RunDeadman(ctx, lease.RunConfig{
 		In: bytes.NewReader(order), Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
-		Grace: func(d time.Duration) { told = d }, Fence: func(t lease.Target) error { return s.fencer().fence(t, told) },
+		Grace: func(d time.Duration) { told = d },
+		Fence: func(lapse context.Context, t lease.Target) error { return s.fencer().fence(lapse, t, told) },
 	})
 	for _, a := range armed {
 		if s.hangs && s.hits("recorded", a.Replica) {
@@ -119,9 +120,50 @@ func TestSlowKillOutlastsItsAttempts(t *testing.T) {
 			return ctx.Err()
 		})
 		for attempt, done := range []bool{false, false, true} {
-			if err := inTime(func(ctx context.Context) error { return kill(ctx, "r1") }); (err == nil) != done {
+			if err := inTime(func(ctx context.Context) error { return kill(ctx, t.Context(), "r1") }); (err == nil) != done {
 				t.Errorf("attempt %d, after %s: %v", attempt, time.Since(begun), err)
 			}
 		}
 	})
+}
+
+// The agent starts the bound programs again once its order is confirmed, and the slow kill must not reach them.
+func TestKillEndsWhenTheLeaseReturns(t *testing.T) {
+	target := lease.Target{Engine: conf.StorageZFS, Dataset: "tank/r1", Replica: "r1"}
+	for name, back := range map[string]map[string]any{
+		"lease":          {"seq": 2, "arm": []lease.Armed{{Target: target, Deadline: time.Hour}}},
+		"standing right": {"seq": 2, "forget": []lease.Target{target}},
+	} {
+		for _, after := range []time.Duration{severTimeout / 2, severTimeout + 50*time.Millisecond, 3 * severTimeout} {
+			t.Run(fmt.Sprint(name, after), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { checkKillEnds(t, target, back, after) })
+			})
+		}
+	}
+}
+
+// checkKillEnds sends the order back when the target's lease has been over for a time.
+func checkKillEnds(t *testing.T, target lease.Target, back map[string]any, after time.Duration) {
+	steps, start, ended := (&troubledSteps{}).fencer(), time.Now(), make(chan time.Duration, 10)
+	steps.kill = lasting(func(ctx context.Context, _ string) error {
+		<-ctx.Done()
+		ended <- time.Since(start)
+		return ctx.Err()
+	})
+	in, orders := io.Pipe()
+	defer orders.Close()
+	go func() {
+		_ = lease.RunDeadman(t.Context(), lease.RunConfig{
+			In: in, Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
+			Fence: func(lapse context.Context, t lease.Target) error { return steps.fence(lapse, t, 0) },
+		})
+	}()
+	err := json.NewEncoder(orders).Encode(map[string]any{"seq": 1, "arm": []lease.Armed{{Target: target, Deadline: time.Second}}})
+	time.Sleep(time.Second + after)
+	if err := errors.Join(err, json.NewEncoder(orders).Encode(back)); err != nil {
+		t.Fatal(err)
+	}
+	if at := <-ended; at != time.Second+after {
+		t.Errorf("the lease returned after %s, and the kill ended after %s", time.Second+after, at)
+	}
 }

@@ -29,7 +29,7 @@ type bench struct {
 
 func (b *bench) now() time.Duration { return time.Hour + time.Since(b.start) }
 
-func (b *bench) fence(t Target) error {
+func (b *bench) fence(_ context.Context, t Target) error {
 	b.mu.Lock()
 	hang, err := b.hang, b.fail
 	b.mu.Unlock()

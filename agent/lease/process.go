@@ -22,8 +22,9 @@ type RunConfig struct {
 	// Patience is the timeout for the handover from a predecessor. The default is 1 s.
 	Patience time.Duration
 	// Fence makes a target unreachable for writers. It is retried until it returns nil, so it must be
-	// idempotent, and succeed for a target that is gone.
-	Fence func(Target) error
+	// idempotent, and succeed for a target that is gone. All attempts get the same context. It ends when the
+	// target is renewed or forgotten, and before the agent has the confirmation of that.
+	Fence func(lapse context.Context, t Target) error
 	// Grace, if set, is told how long the leader waits after a deadline.
 	Grace func(time.Duration)
 	// Backstop enforces the deadlines if the dead-man cannot. It may be nil.
@@ -53,6 +54,7 @@ type deadmanLoop struct {
 	armed  map[Target]time.Duration
 	busy   map[Target]bool
 	retry  map[Target]time.Duration
+	lapses map[Target]lapse
 	// lead is how long before its deadline a target is fenced. trouble is the backstop's last error.
 	lead    time.Duration
 	trouble string
@@ -70,6 +72,12 @@ type deadmanLoop struct {
 	orders   chan order
 	fenced   chan fenceResult
 	handover chan handover
+}
+
+// lapse is the time from the first attempt to fence a target until that is no longer wanted.
+type lapse struct {
+	ctx context.Context
+	end context.CancelFunc
 }
 
 type fenceResult struct {
@@ -103,7 +111,7 @@ func RunDeadman(ctx context.Context, config RunConfig) error {
 	}
 	h := &deadmanLoop{
 		config: config, armed: map[Target]time.Duration{}, busy: map[Target]bool{}, retry: map[Target]time.Duration{},
-		orders: make(chan order), fenced: make(chan fenceResult, 1), handover: make(chan handover),
+		lapses: map[Target]lapse{}, orders: make(chan order), fenced: make(chan fenceResult, 1), handover: make(chan handover),
 	}
 	if config.Backstop != nil {
 		h.lead = config.Backstop.Lead()
@@ -240,8 +248,27 @@ func (h *deadmanLoop) obey(o order) {
 	}
 	for _, t := range o.Forget {
 		delete(h.armed, t)
-		delete(h.retry, t)
+		h.endLapse(t)
 	}
+}
+
+// endLapse stops the attempts to fence a target, and the work that they have left running.
+func (h *deadmanLoop) endLapse(t Target) {
+	if l, lasts := h.lapses[t]; lasts {
+		l.end()
+	}
+	delete(h.lapses, t)
+	delete(h.retry, t)
+}
+
+// lapseOf returns the context of a target's lapse, which it begins if necessary.
+func (h *deadmanLoop) lapseOf(ctx context.Context, t Target) context.Context {
+	l, lasts := h.lapses[t]
+	if !lasts {
+		l.ctx, l.end = context.WithCancel(ctx)
+		h.lapses[t] = l
+	}
+	return l.ctx
 }
 
 func (h *deadmanLoop) confirm() {
@@ -254,12 +281,12 @@ func (h *deadmanLoop) confirm() {
 	h.unanswered = h.unanswered[:0]
 }
 
-// raise extends deadlines and never shortens one, so a delayed order is harmless. An extension resets
-// the retry state: the agent has served in between, so a new failure to fence is reported again.
+// raise extends deadlines and never shortens one, so a delayed order is harmless. An extension ends
+// the lapse: the agent has served in between, so a new failure to fence is reported again.
 func (h *deadmanLoop) raise(armed []Armed) {
 	for _, a := range armed {
 		if a.Deadline > h.armed[a.Target] {
-			delete(h.retry, a.Target)
+			h.endLapse(a.Target)
 		}
 		h.armed[a.Target] = max(h.armed[a.Target], a.Deadline)
 	}
@@ -286,7 +313,7 @@ func (h *deadmanLoop) fenceExpired(ctx context.Context) time.Duration {
 		case h.busy[t]:
 		case due <= now:
 			h.busy[t] = true
-			go h.fence(ctx, t)
+			go h.fence(ctx, h.lapseOf(ctx, t), t)
 		default:
 			wait = min(wait, due-now)
 		}
@@ -294,8 +321,8 @@ func (h *deadmanLoop) fenceExpired(ctx context.Context) time.Duration {
 	return wait
 }
 
-func (h *deadmanLoop) fence(ctx context.Context, t Target) {
-	err := h.config.Fence(t)
+func (h *deadmanLoop) fence(ctx, lapse context.Context, t Target) {
+	err := h.config.Fence(lapse, t)
 	select {
 	case h.fenced <- fenceResult{t, err}:
 	case <-ctx.Done():
@@ -315,7 +342,7 @@ func (h *deadmanLoop) settle(r fenceResult) {
 		h.retry[r.target] = h.config.Clock() + fenceRetry
 		return
 	}
-	delete(h.retry, r.target)
+	h.endLapse(r.target)
 	if h.armed[r.target]-h.lead <= h.config.Clock() {
 		delete(h.armed, r.target)
 	}

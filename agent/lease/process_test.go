@@ -48,7 +48,7 @@ func renameFence(t Target) error {
 }
 
 func deadmanProcess(dir string) int {
-	if err := DeadmanMain(dir, func(t Target, _ time.Duration) error { return renameFence(t) }, slog.New(slog.DiscardHandler)); err != nil {
+	if err := DeadmanMain(dir, func(_ context.Context, t Target, _ time.Duration) error { return renameFence(t) }, slog.New(slog.DiscardHandler)); err != nil {
 		return 1
 	}
 	return 0

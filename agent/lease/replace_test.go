@@ -43,7 +43,7 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- RunDeadman(ctx, RunConfig{In: orders, Out: io.Discard, Dir: dir, Patience: time.Minute, Fence: func(Target) error { return nil }})
+		done <- RunDeadman(ctx, RunConfig{In: orders, Out: io.Discard, Dir: dir, Patience: time.Minute, Fence: func(context.Context, Target) error { return nil }})
 	}()
 	conn, err := before.Accept()
 	if err != nil {

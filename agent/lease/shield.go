@@ -14,7 +14,7 @@ import (
 // DeadmanMain is the main function of the dead-man process. It reads orders from standard input,
 // answers on standard output, and uses dir for the handover. It ignores the usual termination signals,
 // and returns when its input has ended and all armed targets are fenced.
-func DeadmanMain(dir string, fence func(t Target, grace time.Duration) error, logger *slog.Logger) error {
+func DeadmanMain(dir string, fence func(lapse context.Context, t Target, grace time.Duration) error, logger *slog.Logger) error {
 	// SIGPIPE is ignored too, because the agent's death closes the pipes that this process writes to.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	if err := shield(); err != nil {
@@ -25,7 +25,7 @@ func DeadmanMain(dir string, fence func(t Target, grace time.Duration) error, lo
 	var grace atomic.Int64
 	return RunDeadman(context.Background(), RunConfig{
 		In: os.Stdin, Out: out, Dir: dir, Backstop: loadBackstop(dir, logger), Logger: logger,
-		Fence: func(t Target) error { return fence(t, time.Duration(grace.Load())) },
+		Fence: func(lapse context.Context, t Target) error { return fence(lapse, t, time.Duration(grace.Load())) },
 		Grace: func(d time.Duration) { grace.Store(int64(d)) },
 	})
 }

@@ -146,11 +146,11 @@ func checkStopped(ctx context.Context, name string) error {
 }
 
 // Kill stops a replica's target, and kills all processes of the units that are bound to it. Each answer of a loaded
-// systemd takes seconds, so a unit is killed as soon as it is named.
+// systemd takes seconds, so a unit is killed as soon as it is named. Once ctx has ended, Kill touches nothing more.
 func (t Targets) Kill(ctx context.Context, replica string) error {
 	instance := t.instanceOf(replica)
-	if instance == "" {
-		return nil
+	if instance == "" || ctx.Err() != nil {
+		return ctx.Err()
 	}
 	unlinked := remove(filepath.Join(t.Dir, instance))
 	var stopped error
@@ -158,7 +158,9 @@ func (t Targets) Kill(ctx context.Context, replica string) error {
 	stopping.Go(func() { _, stopped = systemctl(ctx, "stop", "--no-block", unit(instance)) })
 	running, err := runningBelow(ctx, unit(instance), func(names []string) {
 		stopping.Wait() // otherwise systemd would restart the killed units
-		killGroups(t.cgroups, names)
+		if ctx.Err() == nil {
+			killGroups(t.cgroups, names)
+		}
 	})
 	stopping.Wait()
 	if len(running) > 0 {

@@ -95,7 +95,7 @@ func (h *host) killDeadmen() {
 
 // fence stands for the dead-man's commands. Like them, it fences a dataset in place only if root's record has it, and finds it
 // by its marks, since it may have been renamed.
-func (h *host) fence(t lease.Target) error {
+func (h *host) fence(_ context.Context, t lease.Target) error {
 	pool := h.pool.Load()
 	if t.Replica == "" {
 		pool.Fence(t.Dataset)
