@@ -40,6 +40,7 @@ var stored = map[string]struct {
 	"8227943f.tar.gz": {raftfsm.Version10, "12537886356316154415", 7},
 	"a4920feb.tar.gz": {raftfsm.Version11, "16095424091708967543", 7},
 	"f1698c79.tar.gz": {raftfsm.Version12, "9204141413242548801", 7},
+	"04762687.tar.gz": {raftfsm.Version13, "6484883681936834264", 7},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a

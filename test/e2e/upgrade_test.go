@@ -23,7 +23,7 @@ import (
 )
 
 // lastVersion is the command version of the last release.
-const lastVersion = raftfsm.Version12
+const lastVersion = raftfsm.Version13
 
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
 // copies still follow. Promotions work between an old and a new agent, and with both command lines.
