@@ -149,6 +149,7 @@ func (a *Agent) newPools() (*hostPools, error) {
 		exports:   a.exports,
 		unexports: a.mirrors.stopping(a.exports),
 		leased:    a.lease.Covers,
+		entitled:  a.lease.Entitled,
 		sweep:     a.wake.sweep,
 		report:    a.wake.report.Send,
 		moved:     a.wake.poolsMoved,

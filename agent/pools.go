@@ -31,6 +31,7 @@ type hostPools struct {
 	*pools.Watch
 	damages     map[string]*pools.Damages
 	orphans     *pools.Orphans
+	closers     closers
 	purges      *pools.Purges
 	inventories map[string]*inventory.Pool  // by pool
 	cadences    map[string]*cadence.Cadence // by pool
@@ -54,6 +55,7 @@ type poolsConfig struct {
 	// unexports also stops the brick of a writable share.
 	unexports replicate.Exporter
 	leased    func(replicaID, dataset string) bool
+	entitled  func() map[string]bool
 	// sweep wakes the search for orphans. report asks for a report, and moved says that a pool has come or gone.
 	sweep         loop.Signal
 	report, moved func()
@@ -85,6 +87,7 @@ func newHostPools(c poolsConfig) (*hostPools, error) {
 			return nil, err
 		}
 	}
+	p.closers = newClosers(c, p)
 	purger := &purger{c.host, c.storage, p.orphans, c.replicas.Worker}
 	count := func(result string) { c.counters.Purges.WithLabelValues(result).Inc() }
 	p.purges = pools.NewPurges(purger.purge, count, c.report, c.host.Logger)
@@ -136,10 +139,11 @@ func (p *hostPools) inventoryOf(dataset string) *inventory.Pool {
 	return p.inventories[pool]
 }
 
-// tell adds the purges and the orphans to a report.
+// tell adds the purges, the orphans and a failed fence to a report.
 func (p *hostPools) tell(req *tarnv1.ReportRequest) {
 	req.Purges = p.purges.Reports()
 	p.orphans.Tell(req)
+	p.closers.tell(req)
 }
 
 // hear takes the leader's clock from its answer to a report.
@@ -187,7 +191,7 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, places home.Places, po
 
 // Run runs all background tasks of the pools until ctx ends.
 func (p *hostPools) Run(ctx context.Context) error {
-	parts := []func(context.Context) error{p.Watch.Run, p.orphans.Run, p.purges.Run}
+	parts := []func(context.Context) error{p.Watch.Run, p.orphans.Run, p.closers.run, p.purges.Run}
 	for _, d := range p.damages {
 		parts = append(parts, d.Run)
 	}
@@ -200,8 +204,10 @@ func (p *hostPools) Run(ctx context.Context) error {
 	return loop.RunAll(ctx, parts...)
 }
 
-// watchOnly runs the watch of the pools, and none of their other tasks, until ctx ends.
-func (p *hostPools) watchOnly(ctx context.Context) error { return p.Watch.Run(ctx) }
+// watchOnly runs the watch of the pools and keeps their replicas closed, until ctx ends.
+func (p *hostPools) watchOnly(ctx context.Context) error {
+	return loop.RunAll(ctx, p.Watch.Run, p.closers.run)
+}
 
 // quiesce unexports the writable replicas of all present pools, and unmounts those that are not staying.
 func (p *hostPools) quiesce(ctx context.Context, staying map[string]bool) error {
@@ -263,7 +269,7 @@ func (p *preparer) prepare(ctx context.Context, pool string) error {
 		return fmt.Errorf("prepare %s: %w", root, err)
 	}
 	if err := p.orphans.Quiesce(ctx, nil, pool); err != nil {
-		// A client still has files open. The workers and the dead-man keep retrying.
+		// A client still has files open. The closers fence the dataset unless it gets a right.
 		p.cfg.Logger.Error("datasets that an earlier run left writable could not be unmounted yet", "pool", pool, "err", err)
 	}
 	return nil

@@ -108,7 +108,7 @@ var arrows = map[string][]string{
 	},
 	"agent/hostparts": {
 		"agent/conf", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/inventory", "agent/mirror", "agent/place",
-		"agent/privsep", "agent/replicate", "agent/units", "controlplane/client", "controlplane/identity", "zfs", "zfs/dirzfs", "proto/tarn/v1",
+		"agent/pools", "agent/privsep", "agent/replicate", "agent/units", "controlplane/client", "controlplane/identity", "zfs", "zfs/dirzfs", "proto/tarn/v1",
 	},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},

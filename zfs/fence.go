@@ -44,15 +44,15 @@ func Fence(ctx context.Context, dataset string) error {
 		defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop()
 	}
 	inside, outside := mountsBelow(dataset)
-	below := detachAll(ctx, inside)
-	inUse, err := detachInTime(ctx, dataset)
+	below := detachAll(ctx, inside, anyMount)
+	inUse, err := detachInTime(ctx, dataset, anyMount)
 	if KernelModule() {
 		err = errors.Join(err, readOnly())
 	} else if inUse != "" {
 		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))
 	}
 	outside, unknown := withoutSpared(ctx, outside)
-	return errors.Join(below, err, unknown, detachAll(ctx, outside))
+	return errors.Join(below, err, unknown, detachAll(ctx, outside, anyMount))
 }
 
 // PropSpared is a user property. Fence leaves the datasets that have or inherit it mounted, unless they are mounted
@@ -91,9 +91,9 @@ func withoutSpared(ctx context.Context, datasets []string) ([]string, error) {
 }
 
 // detachAll detaches the mounts of datasets that inherit readonly from a fenced one.
-func detachAll(ctx context.Context, datasets []string) (err error) {
+func detachAll(ctx context.Context, datasets []string, which selection) (err error) {
 	for _, name := range datasets {
-		inUse, failed := detachInTime(ctx, name)
+		inUse, failed := detachInTime(ctx, name, which)
 		if err = errors.Join(err, failed); inUse != "" && !KernelModule() {
 			err = errors.Join(err, fenceMark(ctx, name, propDetached+"="+inUse))
 		}
@@ -103,14 +103,14 @@ func detachAll(ctx context.Context, datasets []string) (err error) {
 
 // detachInTime calls detach with a timeout. On a suspended pool the unmount call blocks although the
 // mount is already detached, so after a timeout the mount table decides the result.
-func detachInTime(ctx context.Context, dataset string) (inUse string, err error) {
+func detachInTime(ctx context.Context, dataset string, which selection) (inUse string, err error) {
 	type result struct {
 		inUse string
 		err   error
 	}
 	done := make(chan result, 1)
 	go func() {
-		inUse, err := detach(dataset)
+		inUse, err := detach(dataset, which)
 		done <- result{inUse, err}
 	}()
 	select {
@@ -119,18 +119,27 @@ func detachInTime(ctx context.Context, dataset string) (inUse string, err error)
 	case <-time.After(fenceDeadline):
 	case <-ctx.Done():
 	}
-	left, err := mountsOf(dataset)
-	if err == nil && len(left) > 0 {
+	table, err := mounts.Current()
+	if left := which.of(dataset, table); len(left) > 0 {
 		err = &Error{Op: "fence", Object: dataset, Class: ErrHung, Text: "the kernel does not detach " + left[0].dir}
 	}
 	return "", err
 }
 
-// detach detaches all mounts of a dataset. inUse is the device number of a mount that is still in use,
+// selection chooses among the mounts of a dataset.
+type selection func(*mounts.Mount) bool
+
+func anyMount(*mounts.Mount) bool { return true }
+
+func (s selection) of(dataset string, table mounts.Table) []mount {
+	return zfsMounts(table, func(m *mounts.Mount) bool { return m.Source == dataset && s(m) })
+}
+
+// detach detaches the selected mounts of a dataset. inUse is the device number of a mount that is still in use,
 // or "" if there is none.
-func detach(dataset string) (inUse string, err error) {
+func detach(dataset string, which selection) (inUse string, err error) {
 	table, err := mounts.Read() // a fence must not rely on the cached table
-	list := zfsMounts(table, func(m *mounts.Mount) bool { return m.Source == dataset })
+	list := which.of(dataset, table)
 	var errs []error
 	for i := len(list) - 1; i >= 0; i-- {
 		busy, err := detachMount(list[i])

@@ -24,6 +24,9 @@ type Launcher interface {
 	Remount(ctx context.Context, dataset string, readOnly bool) error
 	// Unmount unmounts a zfs-fuse filesystem.
 	Unmount(ctx context.Context, dataset string) error
+	// Writable and FenceWritable are as the methods of Host.
+	Writable(ctx context.Context) ([]string, error)
+	FenceWritable(ctx context.Context, dataset string) error
 	// SetRoot sets the owner, group and mode of the root directory of a mounted filesystem.
 	SetRoot(ctx context.Context, dataset string, want RootDir) error
 	// Holders lists the processes that use the filesystem with the device number "major:minor".

@@ -56,7 +56,7 @@ func (h *Host) MountWithoutLinks(ctx context.Context, d Dataset) error {
 	if err := h.Mount(ctx, name); err != nil || slices.Contains(MountedAt(name), d.Mountpoint) {
 		return err
 	}
-	_, err = detach(name)
+	_, err = detach(name, anyMount)
 	return errors.Join(&Error{Op: "mount", Object: name, Class: ErrInvalid, Text: d.Mountpoint + " was replaced during the mount"}, err)
 }
 

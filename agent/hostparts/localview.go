@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/conf"
+	"tarn/agent/pools"
 )
 
 // Right is the reason why a host serves a share, or Stopped.
@@ -36,6 +37,8 @@ type LocalView struct {
 	Behind []time.Duration
 	// BehindNames has the share of each of those copies. An agent before 0.8 leaves it empty.
 	BehindNames []string
+	// Closings are the replicas that were lately mounted writable without a right.
+	Closings []pools.Closing
 }
 
 // LocalShare is a share that is active on this host.

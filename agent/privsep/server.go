@@ -330,6 +330,11 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 			return a, true, fmt.Errorf("%w: %w", ErrRefused, err)
 		}
 		return a, true, zfs.Unmount(asked.Args[0])
+	case verbWritable:
+		a.Datasets, err = s.writable()
+		return a, false, err
+	case verbFence:
+		return a, true, s.fence(ctx, asked.Args)
 	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease, verbPlaceDo:
 		a, err = s.place(ctx, asked)
 		return a, changesPlace(asked), err

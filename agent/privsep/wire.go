@@ -28,6 +28,8 @@ import (
 const (
 	verbRemount  = "remount"  // args: ro or rw, dataset
 	verbUnmount  = "unmount"  // args: dataset
+	verbWritable = "writable" // no args
+	verbFence    = "fence"    // args: dataset
 	verbPermits  = "permits"  // args: those of zfs
 	verbRoot     = "root"     // args: user, group, octal mode, dataset
 	verbHolders  = "holders"  // args: device
@@ -97,6 +99,8 @@ type answer struct {
 	Class string `json:"class,omitempty"`
 
 	Holders []string `json:"holders,omitempty"`
+	// Datasets is the answer to verbWritable.
+	Datasets []string `json:"datasets,omitempty"`
 	// Reported holds encoded tarn.v1.ReportedExport messages, and Rules tarn.v1.RuleError messages.
 	Reported  [][]byte          `json:"reported,omitempty"`
 	Rules     [][]byte          `json:"rules,omitempty"`

@@ -78,7 +78,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(w.s.completeUntil(n))
 	}
-	if f.ds.Mounted && !w.s.isSource() { // the mounts of a source are not tarn's
+	if f.ds.Mounted && !w.s.isSource() && !w.s.onlyRead() { // those mounts are not tarn's
 		r.Mountpoint = f.ds.Mountpoint
 	}
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {

@@ -41,7 +41,7 @@ func activeRules(s *state) []rule {
 	}
 	rules = append(rules,
 		must(!s.lease && s.reachable(), do(doUnexport)),
-		must(!s.lease && s.open(), do(doUnmount)),
+		must(!s.lease && s.open() && !s.onlyRead(), do(doUnmount)),
 		must(!s.held && !s.lease && !f.ds.ReadOnly, do(doReadOnly)),
 		must(s.revertErr != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, s.revertErr)),
 		must(s.a.GetPaused(), do(doIdle)),

@@ -198,6 +198,12 @@ func (s *state) open() bool {
 	return s.f.ds != nil && !s.f.ds.Volume && (s.f.ds.Mounted || !s.released)
 }
 
+// onlyRead reports whether a person has mounted an owner read-only while it waits for its right.
+func (s *state) onlyRead() bool {
+	waits := s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && s.f.marks.Role == inventory.RolePrimary && !s.held && !s.a.GetPaused()
+	return waits && (s.mounted() || s.f.astray) && s.f.ds.ReadOnly
+}
+
 func (s *state) token() bool { return s.f.ds != nil && s.f.ds.ResumeToken != "" }
 
 // tokenUnusable reports whether a partial receive can never complete: the source cannot resume it, or its base

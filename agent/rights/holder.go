@@ -182,6 +182,29 @@ func (l *Holder) Covers(replicaID, dataset string) bool {
 	return ok && r.Target.Dataset == dataset && r.Target.Engine != conf.TargetAddress && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
+// Entitled returns the datasets that may have writable mounts now. They have a right to write, or the rest of a lease
+// in which to end their writes. Those of writable shares, of backups, and those that are given back need neither.
+// The other assigned datasets have the value false.
+func (l *Holder) Entitled() map[string]bool {
+	names := map[string]bool{}
+	for _, as := range l.replicas.Assignments() {
+		free := as.GetMirror() != nil || inventory.AssignedKind(as) != "" || as.GetRole() == tarnv1.Role_ROLE_RELEASING
+		name := l.cfg.Dataset(as)
+		names[name] = names[name] || free || l.Held(as.GetShareId(), as.GetReplicaId(), as.GetEpoch())
+	}
+	for _, as := range l.resumed { // their workers may not have started
+		if l.Held(as.GetShareId(), as.GetReplicaId(), as.GetEpoch()) {
+			names[l.cfg.Dataset(as)] = true
+		}
+	}
+	if l.HasDeadman() {
+		for _, t := range l.deadman.Pending() {
+			names[t.Dataset] = true
+		}
+	}
+	return names
+}
+
 // Follow requests the rights to write that the assignments need, and drops all others.
 func (l *Holder) Follow(assignments []*tarnv1.Assignment) { l.Want(l.wanted(assignments)) }
 

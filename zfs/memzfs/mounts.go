@@ -46,6 +46,17 @@ func (h *Host) MountAll() {
 	}
 }
 
+// MountBeside is the zfs mount of another program, after zfs set readonly=off if writable is true. It runs no hooks.
+func (h *Host) MountBeside(name string, writable bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if d := h.all[name]; d != nil && !d.locked() {
+		if d.mounted = true; writable {
+			d.props[zfs.PropReadOnly] = "off"
+		}
+	}
+}
+
 func (h *Host) mountsByItself(d *dataset) bool {
 	canMount, set := d.props[zfs.PropCanMount]
 	return (!set || canMount == "on") && h.mountpoint(d) != "" && !d.locked()
@@ -99,6 +110,36 @@ func (h *Host) Users(_ context.Context, mountpoint string) ([]string, error) {
 		}
 	}
 	return nil, nil
+}
+
+// Writable returns the sorted names of the filesystems that are mounted and not read-only. It runs no hooks.
+func (h *Host) Writable(context.Context) (names []string, _ error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for name, d := range h.all {
+		if d.mounted && !h.readOnly(d) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// FenceWritable sets readonly=on. If the filesystem was mounted writable, it unmounts that and those inside it.
+func (h *Host) FenceWritable(ctx context.Context, name string) error {
+	return h.do(ctx, "fence", name, func() error {
+		top, err := h.get("fence", name)
+		if err != nil {
+			return err
+		}
+		if !h.readOnly(top) {
+			for _, d := range append(h.mountedInside(top), top) {
+				d.mounted = false
+			}
+		}
+		top.props[zfs.PropReadOnly] = "on"
+		return nil
+	})
 }
 
 // Fence acts like zfs.Fence on the kernel's ZFS, without running the hooks: it sets readonly=on, and unmounts

@@ -106,6 +106,9 @@ func (a *app) anyStatus(ctx context.Context) *tarnv1.ClusterStatus {
 
 func printHostView(w io.Writer, v *hostparts.LocalView) {
 	fmt.Fprintln(w, hostSummary(v))
+	for _, c := range v.Closings {
+		fmt.Fprintln(w, command.Printable(closingText(c.Dataset, c.At, c.Error)))
+	}
 	if len(v.Shares) == 0 {
 		return
 	}
@@ -122,6 +125,14 @@ func hostSummary(v *hostparts.LocalView) string {
 	return fmt.Sprintf("host %s has had no leader for %s, and serves %d of %s; copies here: %d, backups: %d. ",
 		v.Host, command.ShortDuration(v.WithoutLeader.Round(time.Second)), len(served), command.Plural(len(v.Shares), "share"), v.Copies, v.Backups) +
 		"Other hosts refuse it after " + command.LocalTime(v.CertificateEnds) + ", unless a leader renews its certificate."
+}
+
+// closingText describes the fence of a writable mount that the host had no right to. failure is its error, or "".
+func closingText(dataset string, at time.Time, failure string) string {
+	if failure != "" {
+		return dataset + " is mounted writable without a right, and may take writes: " + failure + "; see `tarn runbook TarnFenceFailed`"
+	}
+	return dataset + " was mounted writable without a right. tarn unmounted it at " + command.LocalTime(at) + "; to read it, mount it with `-o ro`."
 }
 
 func servedBy(s hostparts.LocalShare) string {
@@ -165,6 +176,11 @@ func addHostView(s *tarnv1.ClusterStatus, v *hostparts.LocalView) *tarnv1.Cluste
 		add(tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, "TarnHostWithoutLeader", cause.Text+"; next: "+cause.Fix)
 	}
 	add(tarnv1.ProblemKind_PROBLEM_KIND_HOST_WITHOUT_LEADER, "TarnHostWithoutLeader", hostSummary(v))
+	for _, c := range v.Closings {
+		if c.Error != "" {
+			add(tarnv1.ProblemKind_PROBLEM_KIND_FENCE_FAILED, "TarnFenceFailed", closingText(c.Dataset, c.At, c.Error))
+		}
+	}
 	for _, share := range v.Shares {
 		if isStopped(share) {
 			s.SharesNotServed++

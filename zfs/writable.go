@@ -1,0 +1,134 @@
+package zfs
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"tarn/internal/mounts"
+)
+
+// Other programs mount datasets, too. This file finds and ends the mounts that take writes.
+
+// isWritable reports whether neither a mount nor its filesystem is read-only.
+func isWritable(m *mounts.Mount) bool {
+	return strings.HasPrefix(m.Options, "rw") && strings.HasPrefix(m.Super, "rw")
+}
+
+func writableIn(table mounts.Table) (datasets []string) {
+	for _, m := range zfsMounts(table, isWritable) {
+		datasets = append(datasets, m.dataset)
+	}
+	return datasets
+}
+
+// Writable returns the sorted names of the datasets that have a writable mount, at whichever path. With the kernel
+// module that includes other mount namespaces. It runs no command.
+func (h *Host) Writable(ctx context.Context) ([]string, error) {
+	if h.launcher != nil {
+		return h.launcher.Writable(ctx)
+	}
+	return Writable()
+}
+
+// Writable implements Launcher.Writable in this process.
+func Writable() ([]string, error) {
+	table, err := mounts.Current()
+	names := writableIn(table)
+	if KernelModule() {
+		names = append(names, elsewhere.writable()...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// searchRest limits the search of other namespaces to about 1/searchRest of the time. Each has a table as long as the host's.
+const searchRest = 100
+
+// elsewhere is global because the namespaces are the same for the whole process.
+var elsewhere namespaceSearch
+
+// namespaceSearch keeps the datasets that were last found writable in other namespaces.
+type namespaceSearch struct {
+	mu    sync.Mutex
+	found []string
+	due   time.Time
+}
+
+func (s *namespaceSearch) writable() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if begun := time.Now(); begun.After(s.due) {
+		s.found = nil
+		for _, ns := range otherNamespaces() {
+			s.found = append(s.found, writableIn(ns.table)...)
+		}
+		s.due = begun.Add(searchRest * time.Since(begun))
+	}
+	return slices.Clone(s.found)
+}
+
+func (s *namespaceSearch) expire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.due = time.Time{}
+}
+
+// FenceWritable sets readonly=on, and detaches the writable mounts of a dataset and of those that are mounted inside it,
+// as Fence does. Read-only mounts stay, unless they lie in a detached one. With the kernel module the property also
+// stops the writes in other namespaces and through open files. zfs-fuse cannot stop those, so there the processes that
+// have a file open for writing are killed.
+func (h *Host) FenceWritable(ctx context.Context, name string) (err error) {
+	defer h.cfg.Meter.Time(&ctx, "unmount", &err)()
+	if err := h.allow(ctx, "fence", name); err != nil {
+		return err
+	}
+	if h.launcher != nil {
+		return h.launcher.FenceWritable(ctx, name)
+	}
+	return FenceWritable(ctx, name)
+}
+
+// FenceWritable implements Launcher.FenceWritable in this process.
+func FenceWritable(ctx context.Context, dataset string) error {
+	defer elsewhere.expire()
+	readOnly := sync.OnceValue(func() error { return fenceMark(ctx, dataset, "readonly=on") })
+	table, unread := mounts.Read()
+	// The property makes all mounts of the kernel's ZFS read-only, so the writable ones are chosen before.
+	open := map[string]bool{}
+	for i := range table {
+		open[table[i].ID] = isWritable(&table[i])
+	}
+	wasWritable := selection(func(m *mounts.Mount) bool { return open[m.ID] })
+	own := wasWritable.of(dataset, table)
+	if len(own) == 0 {
+		return errors.Join(unread, readOnly())
+	}
+	defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop() // a stuck mount must not keep it writable
+	inside, _ := mountsBelow(dataset)
+	err := errors.Join(detachAll(ctx, append(inside, dataset), wasWritable), readOnly())
+	if own[0].fuse {
+		killWriters(own[0].device)
+	}
+	return err
+}
+
+// killWriters kills the other processes that have a file open for writing on a device.
+func killWriters(device string) {
+	for pid, links := range allProcesses() {
+		if pid != os.Getpid() && slices.ContainsFunc(links, func(link string) bool { return writes(link) && isOn(link, device) }) {
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
+		}
+	}
+}
+
+// writes reports whether a link in /proc/PID/fd is that of a file which is open for writing. Its mode says so (proc_pid_fd(5)).
+func writes(link string) bool {
+	info, err := os.Lstat(link)
+	return err == nil && strings.Contains(link, "/fd/") && info.Mode().Perm()&0o200 != 0
+}
