@@ -34,6 +34,7 @@ var faults = []event{
 	{"lose-pool", 2, chooser.anyHost, (*world).losePool},
 	{"freeze", 2, chooser.anyHost, (*world).freeze},
 	{"mend-disks", 4, chooser.ifDisksFail, (*world).mendDisks},
+	{"mount", 5, chooser.hostAndOption, (*world).mountReplicas},
 	{"expire", 6, chooser.hostWithoutRenewals, (*world).expire},
 	{"holidays", 3, chooser.always, (*world).holidays},
 	{"upgrade", 3, chooser.oldNode, (*world).upgrade},

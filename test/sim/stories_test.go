@@ -263,3 +263,28 @@ func TestFirstCopyRepeatsARenameAndItsHostBoots(t *testing.T) {
 		1.24s mend-disks
 	`)
 }
+
+func TestGuestMountsTheDatasetOfAFormerOwner(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s copy a s2
+		0s calm
+		0s off s1
+		30s take-over s2
+		10s cut s1 s2
+		0s boot s1
+		500ms mount s1 plain
+		20s mount s1 rw
+		30s await
+	`)
+}
+
+func TestStandbyIsMountedWritable(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		0s mount s2 rw
+		30s await
+	`)
+}

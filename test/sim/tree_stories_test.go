@@ -103,3 +103,17 @@ func TestTreeFailsOverToOneInstant(t *testing.T) {
 		})
 	}
 }
+
+func TestTreeOfAnOwnerThatWaitsIsMountedByAGuest(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s off s1
+		5s cut s1 n1 n2 n3
+		0s boot s1
+		0s mount s1 plain
+		15s mount s1 plain
+		70s mend-links
+		0s await
+	`)
+}
