@@ -44,7 +44,7 @@ func otherNamespaces() (all []namespace) {
 type Container struct {
 	// Label names one of its processes, the unit and the mount.
 	Label string
-	// Units are the systemd slices that it runs in, and then its service or scope.
+	// Units are the systemd slices that it runs in, and then its service or scope. An LXC container has only its service.
 	Units []string
 }
 
@@ -99,20 +99,30 @@ func stillOpen(dataset string, others []namespace) error {
 }
 
 func newContainer(pid int, dir string) Container {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // the process may be ending
-	c := Container{Label: processLabel(pid), Units: unitsOf(string(text))}
-	if len(c.Units) > 0 {
+	cgroup := contentOf("/proc", strconv.Itoa(pid), "cgroup")
+	c := Container{Label: processLabel(pid), Units: unitsOf(cgroup)}
+	if guest, _ := guestOf(groupIn(cgroup), startedGuests(CgroupRoot)); guest != "" {
+		c.Label += " of the LXC container " + guest
+	} else if len(c.Units) > 0 {
 		c.Label += " of " + c.Units[len(c.Units)-1]
 	}
 	c.Label += fmt.Sprintf(" with its own mount at %q", dir)
 	return c
 }
 
+// groupIn returns the control group in the text of /proc/PID/cgroup, without its first slash.
+func groupIn(cgroup string) string {
+	_, group, _ := strings.Cut(cgroup, "0::/")
+	return strings.TrimSpace(group)
+}
+
 // unitsOf reads Container.Units from /proc/PID/cgroup. The groups below a service or scope are no units of the host's
 // systemd, although a user's systemd names them alike.
 func unitsOf(cgroup string) (units []string) {
-	_, group, _ := strings.Cut(cgroup, "0::/")
-	for name := range strings.SplitSeq(strings.TrimSpace(group), "/") {
+	if _, unit := guestOf(groupIn(cgroup), startedGuests(CgroupRoot)); unit != "" {
+		return []string{unit}
+	}
+	for name := range strings.SplitSeq(groupIn(cgroup), "/") {
 		name = strings.TrimPrefix(name, "_") // systemd puts that before a name that the kernel might use
 		switch path.Ext(name) {
 		case ".slice":

@@ -14,9 +14,11 @@ func TestUnitsOfAControlGroup(t *testing.T) {
 		"0::/system.slice/pod.service/libpod-payload-1\n":                        "system.slice pod.service",
 		"0::/user.slice/user-1000.slice/user@1000.service/app.slice/box.scope\n": "user.slice user-1000.slice user@1000.service",
 		"1:name=systemd:/x\n0::/_cpu.slice/a.service\n":                          "cpu.slice a.service",
-		"0::/lxc.payload.c1/system.slice/db.service\n":                           "",
-		"0::/\n": "",
-		"":       "",
+		"0::/lxc.payload.c1/system.slice/db.service\n":                           "lxc@c1.service",
+		"0::/lxc/101/ns/system.slice/db.service\n":                               "pve-container@101.service",
+		"0::/lxc.monitor.c1\n":                                                   "",
+		"0::/\n":                                                                 "",
+		"":                                                                       "",
 	} {
 		if got := strings.Join(unitsOf(cgroup), " "); got != want {
 			t.Errorf("%q has the units %q, want %q", cgroup, got, want)

@@ -5,10 +5,17 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"tarn/zfs"
 )
 
-// cgroupRoot is where systemd mounts the unified hierarchy of control groups.
-const cgroupRoot = "/sys/fs/cgroup"
+// killUnits kills the processes of the named units, and of the LXC containers that they have started.
+func killUnits(root string, names []string) {
+	for _, dir := range zfs.GuestGroups(root, names) {
+		killGroup(dir)
+	}
+	killGroups(root, names)
+}
 
 // killGroups kills the processes of those named units that lie in a slice or in the slices below it. It needs no
 // answer from systemd. Before Linux 5.14, and with cgroup v1, there is no file cgroup.kill, and it does nothing.

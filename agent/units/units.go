@@ -38,7 +38,7 @@ const linkDir = "/run/tarn-shares"
 func OfHost() Targets {
 	for _, dir := range []string{"/etc", "/usr/local/lib", "/usr/lib", "/lib"} {
 		if _, err := os.Stat(dir + "/systemd/system/tarn-share@.target"); err == nil && os.Getenv("INVOCATION_ID") != "" {
-			return Targets{Dir: linkDir, cgroups: cgroupRoot}
+			return Targets{Dir: linkDir, cgroups: zfs.CgroupRoot}
 		}
 	}
 	return Targets{}
@@ -159,7 +159,7 @@ func (t Targets) Kill(ctx context.Context, replica string) error {
 	running, err := runningBelow(ctx, unit(instance), func(names []string) {
 		stopping.Wait() // otherwise systemd would restart the killed units
 		if ctx.Err() == nil {
-			killGroups(t.cgroups, names)
+			killUnits(t.cgroups, names)
 		}
 	})
 	stopping.Wait()

@@ -87,3 +87,20 @@ func TestBoundUnitsDieAtTheFirstAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestLXCContainersDieWithTheirUnits(t *testing.T) {
+	root := t.TempDir()
+	want := map[string]string{"lxc.payload.web": "1", "lxc.payload.web-1": "", "lxc.payload.db": "", "lxc/101": "1", "lxc/102": "", "lxc": ""}
+	for group := range want {
+		at := filepath.Join(root, group)
+		if err := errors.Join(os.MkdirAll(at, 0o755), os.WriteFile(at+"/cgroup.kill", nil, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	killUnits(root, []string{"lxc@web.service", "pve-container@101.service", "db.service"})
+	for group, written := range want {
+		if got, _ := os.ReadFile(filepath.Join(root, group, "cgroup.kill")); string(got) != written {
+			t.Errorf("%s got %q, want %q", group, got, written)
+		}
+	}
+}

@@ -32,12 +32,16 @@ func TestContainers(t *testing.T) {
 	s.step("hung mount", s.startBesideAHungMount)
 }
 
-func (s *site) treeWithWitness() {
+func (s *site) buildBoxed() {
 	build := exec.Command("go", "build", "-o", filepath.Join(s.packages, "boxed"), "./testdata/boxed")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		s.t.Fatalf("build the containers' program: %v\n%s", err, out)
 	}
+}
+
+func (s *site) treeWithWitness() {
+	s.buildBoxed()
 	s.together(s1.boots(), s2.boots(), client.boots("nopool"))
 	s.together(s1.runs(install), s2.runs(install), client.runs(install))
 	s.pair(twoServers)

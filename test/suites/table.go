@@ -85,6 +85,7 @@ var suites = []suite{
 	servers("upgrade", "TestUpgrade"),
 	servers("tree", "TestTree"),
 	servers("containers", "TestContainers"),
+	servers("lxc", "TestLXC"),
 	servers("debian12", "TestDebian12"),
 	servers("debian13", "TestDebian13"),
 	servers("backports", "TestBackports"),
