@@ -58,6 +58,7 @@ func (all closers) closings() (list []pools.Closing) {
 func (all closers) tell(req *tarnv1.ReportRequest) {
 	list := all.closings()
 	if i := slices.IndexFunc(list, func(c pools.Closing) bool { return c.Error != "" }); i >= 0 && !req.GetFenceFailure().GetLasts() {
-		req.FenceFailure = &tarnv1.FenceFailure{Dataset: list[i].Dataset, Error: list[i].Error, At: timestamppb.New(list[i].At), Lasts: true}
+		why := "it is mounted writable without a right: " + list[i].Error
+		req.FenceFailure = &tarnv1.FenceFailure{Dataset: list[i].Dataset, Error: why, At: timestamppb.New(list[i].At), Lasts: true}
 	}
 }

@@ -115,7 +115,7 @@ func (t *tally) checkHostReport(h *tarnv1.Host, seen *observe.HostSeen) {
 		if f.since = e.GetAt(); e.GetLasts() {
 			state = "It may still take writes"
 		}
-		t.addProblem(f, "host %s could not stop %s, which it may not write: %s. %s. See `%s`.", name, e.GetDataset(), ended(e.GetError()), state, f.command)
+		t.addProblem(f, "host %s could not stop %s at the end of its lease: %s. %s. See `%s`.", name, e.GetDataset(), ended(e.GetError()), state, f.command)
 	}
 	if seen.FenceTrouble != "" {
 		t.addProblem(of(tarnv1.ProblemKind_PROBLEM_KIND_FENCE_DEGRADED, "tarn runbook fence-class"),
