@@ -76,6 +76,12 @@ func (p *peers) Join(ctx context.Context, addr string, req consensus.JoinRequest
 	return answer, nil
 }
 
+// Identify implements consensus.Peers.
+func (p *peers) Identify(ctx context.Context, addr string) (consensus.Runner, error) {
+	said, err := p.node(ctx, addr)
+	return consensus.Runner{ID: said.GetId(), Instance: said.GetInstance()}, err
+}
+
 func (p *peers) at(addr string) tarnv1connect.OperatorServiceClient {
 	return tarnv1connect.NewOperatorServiceClient(&http.Client{Transport: p.transport}, "https://"+addr, connect.WithReadMaxBytes(1<<20))
 }

@@ -63,7 +63,7 @@ func (q *quorum) Node() (*tarnv1.ControlNode, error) {
 	}
 	return &tarnv1.ControlNode{
 		Id: q.consensus.ID(), Name: q.cfg.Name, Now: timestamppb.Now(), Members: consensus.Messages(servers), WaitsFor: q.waitsFor(), Other: q.Other(),
-		Lease: q.cfg.Lease.times(),
+		Lease: q.cfg.Lease.times(), Instance: q.consensus.Instance(), OriginalAddress: q.consensus.Original(),
 	}, nil
 }
 
@@ -116,6 +116,8 @@ func (q *quorum) waitsFor() string {
 	leader, _, _ := q.consensus.Leader()
 	voters, asked := q.voters(), strings.Join(q.cfg.Join, ", ")
 	switch advice := q.Advice(); {
+	case q.consensus.Original() != "":
+		return fmt.Sprintf("this node is a clone of the one at %s, and stays out of the cluster: `tarn doctor` on its machine says how to go on", q.consensus.Original())
 	case advice != "" || leader != "":
 		return advice
 	case len(voters) > 0:

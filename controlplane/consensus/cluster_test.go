@@ -155,6 +155,7 @@ type member struct {
 	t      testing.TB
 	dir    string
 	addr   string
+	alsoAt string // its address on a second network
 	config func(*Config)
 	fsm    *listFSM
 	stream *tcpStream
@@ -169,18 +170,39 @@ type cluster struct {
 	members []*member
 	// assured are the servers that were told that they are members.
 	assured map[string]bool
+	// slow makes every Identify time out.
+	slow atomic.Bool
+}
+
+// at returns the node that was started last at an address, or nil.
+func (c *cluster) at(addr string) (to *Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range c.members {
+		if (m.addr == addr || m.alsoAt == addr) && !m.stream.down.Load() {
+			to = m.node
+		}
+	}
+	return to
+}
+
+// Identify implements Peers.
+func (c *cluster) Identify(_ context.Context, addr string) (Runner, error) {
+	to := c.at(addr)
+	if to == nil || c.slow.Load() {
+		return Runner{}, ErrNoAnswer
+	}
+	select {
+	case <-to.ended:
+		return Runner{}, ErrNoAnswer
+	default:
+		return Runner{to.ID(), to.Instance()}, nil
+	}
 }
 
 // Join implements Peers within the process, as the control plane's RPC would.
 func (c *cluster) Join(ctx context.Context, addr string, req JoinRequest) (JoinAnswer, error) {
-	c.mu.Lock()
-	var to *Node
-	for _, m := range c.members {
-		if m.addr == addr && !m.stream.down.Load() {
-			to = m.node
-		}
-	}
-	c.mu.Unlock()
+	to := c.at(addr)
 	if to == nil {
 		return JoinAnswer{}, fmt.Errorf("nobody at %s", addr)
 	}

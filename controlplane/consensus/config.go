@@ -70,7 +70,7 @@ type Config struct {
 	// that context ends, because the next term is not served before. After an error it is called again
 	// a second later, if the term still lasts; after nil it is not.
 	Lead func(ctx context.Context, term uint64) error
-	// Peers reaches other nodes' HandleJoin. Required with Join or BootstrapExpect above 1.
+	// Peers reaches other nodes. Required with Join or BootstrapExpect above 1.
 	Peers Peers
 	// Join holds addresses of other control-plane nodes; one is enough.
 	Join []string

@@ -20,10 +20,12 @@ import (
 	"tarn/internal/loop"
 )
 
-// Peers calls HandleJoin on another control-plane node, over mTLS. The implementation must not retry;
-// this package does.
+// Peers calls control-plane nodes, over mTLS. The implementation must not retry; this package does.
 type Peers interface {
+	// Join calls HandleJoin.
 	Join(ctx context.Context, addr string, req JoinRequest) (JoinAnswer, error)
+	// Identify asks which process runs at addr. The error wraps ErrNoAnswer unless a node has sent it.
+	Identify(ctx context.Context, addr string) (Runner, error)
 }
 
 // JoinRequest is a server's request to join a cluster, to bootstrap one, or to check its membership.
@@ -93,14 +95,14 @@ func (n *Node) self() Server {
 
 // HandleJoin answers another server. The caller has checked that it is a
 // control-plane node of this cluster whose certificate has the id req.Server.ID.
-// Errors are those of AddServer.
+// Errors are those of AddServer, and ErrConflict for the clone of a running server.
 func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, error) {
 	r, err := n.running()
 	if err != nil {
 		return JoinAnswer{}, err
 	}
-	if servers, err := members(r); err == nil {
-		n.trans.moves.note(servers, req.Server)
+	if err := n.followMove(ctx, r, req.Server); err != nil && !req.StillMember {
+		return JoinAnswer{}, err
 	}
 	if r.State() == raft.Leader && req.StillMember {
 		return n.handleStillMember(ctx, req.Server.ID)
@@ -131,10 +133,10 @@ func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, err
 }
 
 // enter joins or bootstraps a cluster. It returns once this server is a member under its current
-// address, or ctx ends. It returns ErrRemoved for a former member, which must not join by itself.
+// address or is known to be a clone, or ctx ends. It returns ErrRemoved for a former member, which must not join by itself.
 func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 	n.found.learn(n.self())
-	for ctx.Err() == nil {
+	for ctx.Err() == nil && n.Original() == "" {
 		servers, err := members(r)
 		if err != nil {
 			return err
@@ -159,7 +161,7 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 // one.
 func (n *Node) joinRound(ctx context.Context, r *raft.Raft) error {
 	if r.State() == raft.Leader { // this node leads, but is listed under its former address
-		if err := n.admit(ctx, n.cfg.ID, n.self().Addr, true); err != nil {
+		if err := n.moveSelf(ctx, r); err != nil {
 			n.cfg.Logger.Warn("the new address of this node is not in force yet", "err", err)
 		}
 		return nil
@@ -206,6 +208,9 @@ func (n *Node) targets() []string {
 }
 
 func (n *Node) ask(ctx context.Context, addr string, req JoinRequest) (JoinAnswer, error) {
+	if err := n.own.check(); err != nil {
+		return JoinAnswer{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, joinCall)
 	defer cancel()
 	return n.cfg.Peers.Join(ctx, addr, req)

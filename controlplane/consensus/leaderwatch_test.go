@@ -77,6 +77,12 @@ func (w *wires) Join(ctx context.Context, address string, req JoinRequest) (Join
 	return w.at(address).node.HandleJoin(ctx, req)
 }
 
+// Identify implements Peers.
+func (w *wires) Identify(_ context.Context, address string) (Runner, error) {
+	node := w.at(address).node
+	return Runner{node.ID(), node.Instance()}, nil
+}
+
 // start runs one of three servers.
 func (w *wires) start(t *testing.T, address, dir string) {
 	p := &port{wires: w, address: address, conns: make(chan net.Conn), closed: make(chan struct{})}

@@ -95,8 +95,8 @@ func (n *Node) mayVote(ctx context.Context, s Server) error {
 	return n.cfg.MayVote(ctx, s)
 }
 
-// admit implements AddServer. proven means that the caller holds the certificate of id, and so may
-// change its address.
+// admit implements AddServer. proven means that the caller holds the certificate of id and has passed
+// checkMove, and so may change its address.
 func (n *Node) admit(ctx context.Context, id, addr string, proven bool) error {
 	if n.cfg.Admits != nil && id != n.cfg.ID {
 		if err := n.cfg.Admits(id); err != nil {

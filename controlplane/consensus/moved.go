@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -19,6 +20,27 @@ type moves struct{ all sync.Map }
 type move struct {
 	from, to raft.ServerAddress
 	at       time.Time
+}
+
+// followMove begins to use the new address of a server that asks to join, unless checkMove refuses it.
+func (n *Node) followMove(ctx context.Context, r *raft.Raft, asking Server) error {
+	servers, err := members(r)
+	if err != nil {
+		return err
+	}
+	if err := n.checkMove(ctx, servers, asking); err != nil {
+		return err
+	}
+	n.trans.moves.note(servers, asking)
+	return nil
+}
+
+// moveSelf records the new address of this server, which leads.
+func (n *Node) moveSelf(ctx context.Context, r *raft.Raft) error {
+	if err := n.followMove(ctx, r, n.self()); err != nil {
+		return err
+	}
+	return n.admit(ctx, n.cfg.ID, n.self().Addr, true)
 }
 
 // note records the address of a server that asks to join, if the membership has it under another one.
@@ -46,10 +68,16 @@ func (m *moves) address(id raft.ServerID, target raft.ServerAddress) raft.Server
 
 // RequestVote implements raft.Transport.
 func (t transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	if err := t.own.check(); err != nil {
+		return err
+	}
 	return t.NetworkTransport.RequestVote(id, t.moves.address(id, target), req, resp)
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	if err := t.own.check(); err != nil {
+		return err
+	}
 	return t.NetworkTransport.RequestPreVote(id, t.moves.address(id, target), req, resp)
 }

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
@@ -29,8 +30,11 @@ type Node struct {
 	lead   leadState
 	verify verifier
 	found  founding
+	own    ownership
 	change sync.Mutex    // one membership change at a time
 	ended  chan struct{} // closed when Run returns
+
+	instance string
 }
 
 // Open checks the configuration and the data directory and returns a node that
@@ -51,6 +55,8 @@ func Open(cfg Config) (*Node, error) {
 		acks:  newAckTable(),
 		fatal: make(chan error, 1),
 		ended: ended,
+
+		instance: rand.Text(),
 	}
 	n.verify.wake = make(chan struct{}, 1)
 	n.found.known = map[string]Server{}
@@ -122,7 +128,7 @@ func (n *Node) start(store *storage) (*raft.Raft, error) {
 	rc := n.cfg.raftConfig()
 	n.logs, n.disk = store.logs, store.db
 	rests := newRests(min(n.cfg.Timeouts.Lease/3, longestRest)) // the answers count for the leader's lease, too
-	n.trans = transport{acks: n.acks, moves: new(moves), rests: rests, NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
+	n.trans = transport{acks: n.acks, moves: new(moves), rests: rests, own: &n.own, NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
 	r, err := newRaft(rc, n.fsm, store, n.trans)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), n.trans.Close())
@@ -149,6 +155,7 @@ func (n *Node) serve(ctx context.Context, r *raft.Raft, store *storage) error {
 	g.Go(func() error { return n.runLeadership(ctx, r) })
 	g.Go(func() error { return n.watchLeader(ctx, r) })
 	g.Go(func() error { return n.runVerify(ctx, r) })
+	g.Go(func() error { return n.watchForOriginal(ctx, r) })
 	g.Go(func() error { return n.runMembership(ctx, r) })
 	g.Go(func() error { return n.runSelfCheck(ctx, store.snaps) })
 	g.Go(func() error {

@@ -33,6 +33,9 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 		if err == nil && !out && alone >= askAfter {
 			out, err = n.askIfRemoved(ctx, r)
 		}
+		if err == nil && !out && n.isListedElsewhere(r) {
+			err = n.enter(ctx, r)
+		}
 		if err != nil {
 			return err
 		}
@@ -41,6 +44,13 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 		}
 	}
 	return nil
+}
+
+// isListedElsewhere reports whether the membership has another address for this server, as after a clone has had its place.
+func (n *Node) isListedElsewhere(r *raft.Raft) bool {
+	servers, _ := members(r) // it fails only while raft shuts down
+	me, listed := find(servers, n.cfg.ID)
+	return listed && me.Addr != n.self().Addr
 }
 
 // markRemoved keeps this server from starting again, and returns ErrRemoved.

@@ -22,7 +22,7 @@ func newNetworkTransport(stream raft.StreamLayer, logger hclog.Logger) *raft.Net
 	})
 }
 
-// transport wraps raft's NetworkTransport with three changes.
+// transport wraps raft's NetworkTransport with four changes.
 //
 // It disables the heartbeat fast path. On that path, a newer term makes raft 1.8.0 change term and
 // state concurrently with the leader loop, which can store an entry under a term that this node never
@@ -33,11 +33,14 @@ func newNetworkTransport(stream raft.StreamLayer, logger hclog.Logger) *raft.Net
 // voted for another server.
 //
 // It holds back requests that repeat the last one; see rests.
+//
+// It sends nothing for the clone of a running server; see ownership.
 type transport struct {
 	*raft.NetworkTransport
 	acks  *ackTable
 	moves *moves
 	rests *rests
+	own   *ownership
 }
 
 // SetHeartbeatHandler ignores the handler, so that heartbeats are queued like all other RPCs.
@@ -45,6 +48,9 @@ func (t transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // AppendEntries implements raft.Transport, and records the acknowledgement.
 func (t transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if err := t.own.check(); err != nil {
+		return err
+	}
 	t.rests.wait(id, req)
 	began := t.acks.begin()
 	err := t.NetworkTransport.AppendEntries(id, t.moves.address(id, target), req, resp)

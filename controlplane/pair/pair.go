@@ -45,7 +45,7 @@ type Config struct {
 
 var (
 	// ErrSilent means that a node did not respond at all.
-	ErrSilent = errors.New("no answer")
+	ErrSilent = consensus.ErrNoAnswer
 	// ErrRestart is returned by Run when the caller must stop the node and create it again.
 	ErrRestart = errors.New("the node starts again with other members")
 )

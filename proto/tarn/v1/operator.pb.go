@@ -3981,9 +3981,14 @@ type ControlNode struct {
 	// Addresses of those reach_ids to which the node could not connect.
 	Unreached []string `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty"`
 	// Absent before 0.8.
-	Lease         *LeaseTimes `protobuf:"bytes,530,opt,name=lease,proto3" json:"lease,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Lease *LeaseTimes `protobuf:"bytes,530,opt,name=lease,proto3" json:"lease,omitempty"`
+	// Random for each start of the node. Two answers with one id and two instances come from a machine and its clone.
+	// Empty before 0.9.
+	Instance string `protobuf:"bytes,620,opt,name=instance,proto3" json:"instance,omitempty"`
+	// Set on a clone: the address at which its original has answered.
+	OriginalAddress string `protobuf:"bytes,621,opt,name=original_address,json=originalAddress,proto3" json:"original_address,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ControlNode) Reset() {
@@ -4070,6 +4075,20 @@ func (x *ControlNode) GetLease() *LeaseTimes {
 		return x.Lease
 	}
 	return nil
+}
+
+func (x *ControlNode) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *ControlNode) GetOriginalAddress() string {
+	if x != nil {
+		return x.OriginalAddress
+	}
+	return ""
 }
 
 // LeaseTimes is the table [lease] of a node's configuration, with its defaults.
@@ -4713,7 +4732,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x06ca_key\x18\x06 \x01(\fB\x04\xe0\xe0\x18\x01R\x05caKey\x12,\n" +
 	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile\"-\n" +
 	"\x0eGetNodeRequest\x12\x1b\n" +
-	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\x9f\x02\n" +
+	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xe8\x02\n" +
 	"\vControlNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12,\n" +
@@ -4722,7 +4741,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\twaits_for\x18\x05 \x01(\tR\bwaitsFor\x12(\n" +
 	"\x05other\x18\x06 \x01(\v2\x12.tarn.v1.OtherNodeR\x05other\x12\x1c\n" +
 	"\tunreached\x18\a \x03(\tR\tunreached\x12*\n" +
-	"\x05lease\x18\x92\x04 \x01(\v2\x13.tarn.v1.LeaseTimesR\x05lease\"\xa9\x02\n" +
+	"\x05lease\x18\x92\x04 \x01(\v2\x13.tarn.v1.LeaseTimesR\x05lease\x12\x1b\n" +
+	"\binstance\x18\xec\x04 \x01(\tR\binstance\x12*\n" +
+	"\x10original_address\x18\xed\x04 \x01(\tR\x0foriginalAddress\"\xa9\x02\n" +
 	"\n" +
 	"LeaseTimes\x125\n" +
 	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12-\n" +
