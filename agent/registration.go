@@ -18,6 +18,7 @@ import (
 	"tarn/internal/config"
 	"tarn/internal/extraspec"
 	"tarn/internal/loop"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -67,6 +68,9 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	host.Capabilities[config.AdminCapability] = r.cfg.Admin.Listen
 	if address := r.cfg.NFSAddress(); address != "" {
 		host.Capabilities[config.NFSCapability] = address
+	}
+	if r.cfg.HasTwoAddresses() {
+		host.Capabilities[machine.ClientAddressCapability] = r.cfg.ExportHost
 	}
 	if r.held.waits != nil {
 		host.HeldSettings = append(host.HeldSettings, r.held.waits)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -103,7 +104,7 @@ func (q *quorum) ThirdVote(v *raftfsm.View) bool {
 	}
 	own, _, _ := net.SplitHostPort(voters[0])
 	for h := range v.Hosts() {
-		if host, _, _ := net.SplitHostPort(h.GetAddress()); host == own {
+		if slices.Contains(machine.Addresses(h), own) {
 			return own == "localhost" || net.ParseIP(own).IsLoopback()
 		}
 	}

@@ -31,3 +31,14 @@ func (c Config) NFSAddress() string {
 	}
 	return c.Export.Listen
 }
+
+// ReplicationHost returns the name or address at which other agents reach this one.
+func (c Config) ReplicationHost() string {
+	host, _, _ := net.SplitHostPort(c.Advertise) // Validate reports a wrong one
+	return host
+}
+
+// HasTwoAddresses reports whether clients reach the host at another address than other agents do.
+func (c Config) HasTwoAddresses() bool {
+	return !c.Offsite.Enabled && c.ExportHost != "" && c.ExportHost != c.ReplicationHost()
+}

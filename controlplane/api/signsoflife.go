@@ -88,7 +88,7 @@ func portsOfOther(v *raftfsm.View, other *tarnv1.OtherNode) []port {
 }
 
 func isOn(h *tarnv1.Host, other *tarnv1.OtherNode) bool {
-	return strings.EqualFold(h.GetName(), other.GetName()) || machine.SameAddress(h.GetAddress(), other.GetAddress())
+	return strings.EqualFold(h.GetName(), other.GetName()) || machine.Has(h, other.GetAddress())
 }
 
 // openPorts returns the ports that accept a connection now, in their order.

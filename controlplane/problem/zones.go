@@ -11,6 +11,7 @@ import (
 
 	"tarn/controlplane/schedule"
 	"tarn/internal/display"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -62,7 +63,7 @@ func (t *tally) isDown(h *tarnv1.Host) bool {
 // isAbout reports whether a problem is the absence of a host, or of the control-plane node on its machine.
 func (f finding) isAbout(h *tarnv1.Host) bool {
 	if ip, _, err := net.SplitHostPort(f.about.GetName()); f.about.GetKind() == tarnv1.ResourceKind_RESOURCE_KIND_NODE {
-		return err == nil && strings.HasPrefix(h.GetAddress(), net.JoinHostPort(ip, ""))
+		return err == nil && slices.Contains(machine.Addresses(h), ip)
 	}
 	return (f.kind == tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN || f.kind == tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE) && h.GetId() == f.about.GetId()
 }

@@ -192,11 +192,11 @@ func (a *app) awaitOrphanList(ctx context.Context, old *tarnv1.Host) error {
 func (a *app) removeNodeOf(ctx context.Context, h *tarnv1.Host, member bool) error {
 	s, err := a.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
 	id := ""
-	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && machine.SameAddress(other.GetAddress(), h.GetAddress()) {
+	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && machine.Has(h, other.GetAddress()) {
 		id = other.GetId()
 	}
 	for _, m := range s.GetRaftServers() {
-		if member && machine.SameAddress(m.GetAddress(), h.GetAddress()) {
+		if member && machine.Has(h, m.GetAddress()) {
 			id = m.GetId()
 		}
 	}

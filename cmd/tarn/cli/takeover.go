@@ -119,7 +119,7 @@ func (c *takeoverCmd) hosts(all []*tarnv1.Host, other *tarnv1.OtherNode) ([]*tar
 		}
 	}
 	return slices.DeleteFunc(all, func(h *tarnv1.Host) bool {
-		return !c.isNamed(h.GetName()) && !machine.SameAddress(h.GetAddress(), other.GetAddress())
+		return !c.isNamed(h.GetName()) && !machine.Has(h, other.GetAddress())
 	}), nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -100,8 +101,10 @@ func (a *App) invite(ctx context.Context, to invitee) (i install.Invitation, err
 
 // hasNode reports whether a host shares its machine with a control-plane node, and so has the authority's key.
 func hasNode(s *tarnv1.ClusterStatus, h *tarnv1.Host) bool {
-	at, _, _ := net.SplitHostPort(h.GetAddress())
-	return at != "" && slices.ContainsFunc(append(addressesOf(s.GetRaftServers()), s.GetNode().GetOther().GetAddress()), func(node string) bool { return withHost(node, at) == node })
+	return slices.ContainsFunc(append(addressesOf(s.GetRaftServers()), s.GetNode().GetOther().GetAddress()), func(node string) bool {
+		at, _, _ := net.SplitHostPort(node)
+		return slices.Contains(machine.Addresses(h), at)
+	})
 }
 
 // reinstallFlags returns the flags with which a host that was installed anew gets its former settings.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,6 +20,7 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -194,9 +194,10 @@ func (n *installation) grantAccess(ctx context.Context) error {
 		return command.Fail(command.ExitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).Next("repeat the command with --name NAME")
 	}
 	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.invitation.Returning}); err == nil { // it may have had another address
-		former, _, _ := net.SplitHostPort(h.GetAddress())
-		if _, err := removeStaleNode(ctx, api, certificateID(install.NodePKI), withHost(n.server.NodeAddress(), former)); err != nil {
-			return err
+		for _, former := range machine.Addresses(h) {
+			if _, err := removeStaleNode(ctx, api, certificateID(install.NodePKI), withHost(n.server.NodeAddress(), former)); err != nil {
+				return err
+			}
 		}
 	}
 	_, err = removeStaleNode(ctx, api, certificateID(install.NodePKI), n.server.NodeAddress())
