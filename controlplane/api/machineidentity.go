@@ -47,7 +47,7 @@ func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err erro
 	}
 	s.Logger.Warn("two machines claim one host's identity, or one was rebooted a moment ago", "host", h.GetName(), "refused_session", h.GetSessionId())
 	return nil, gate.Refused(cause.Busy, "host.machine",
-		"another machine is registered as host %s, and may have been at work less than %s ago. After a reboot this passes by itself; a clone needs an identity and a data directory of its own: tarn operator token create agent",
+		"another machine is registered as host %s, and may have been at work less than %s ago. After a reboot this passes by itself; a clone needs an identity of its own, and `tarn doctor` there names the steps",
 		stored.GetName(), silence)
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -42,6 +43,17 @@ func FindAddress(ctx context.Context, nodes []string) string {
 		return ""
 	}
 	return all[0]
+}
+
+// HasAddress reports whether a name or an IP address belongs to this machine.
+func HasAddress(host string) bool {
+	ips, _ := net.LookupIP(host) // a name without an address does not
+	return hasAny(ips)
+}
+
+func hasAny(ips []net.IP) bool {
+	own, _ := net.InterfaceAddrs() // after an error no address matches
+	return slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && slices.ContainsFunc(ips, n.IP.Equal) })
 }
 
 // interfaceOf returns the name of the interface that has an IP address, or "".

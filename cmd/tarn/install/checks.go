@@ -61,6 +61,9 @@ func (s Server) Check(ctx context.Context) []Finding {
 		return slices.Concat([]Finding{checkPackage(), CheckClock()}, CheckPools(ctx, s.Pools), CheckNodes(ctx, s.Join))
 	}
 	all := []Finding{checkPackage(), CheckAddress(s.Address), CheckClock()}
+	if s.ReplicationAddress != "" {
+		all = append(all, checkAddress("--replication-address", s.ReplicationAddress))
+	}
 	if len(s.Pools) > 0 {
 		all = append(append(all, CheckPools(ctx, s.Pools)...), nfsInstalled(s.NFS))
 	}
@@ -70,7 +73,7 @@ func (s Server) Check(ctx context.Context) []Finding {
 	if len(s.Join) > 0 {
 		all = append(all, CheckNodes(ctx, s.Join)...)
 	}
-	all = append(all, CheckFirewall(ctx, s.Address, s.ports())...)
+	all = append(all, CheckFirewall(ctx, s.ports())...)
 	takes2049 := len(s.Pools) > 0 && s.NFS == "ganesha" && !(s.Writable && IdleGanesha(ctx, conf.ExportConfig{})) // setup stops an idle one
 	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, nfsPort: takes2049} {
 		if needed && !Exists(BegunFile) && dial(ctx, "localhost:"+port) == nil {
@@ -80,16 +83,16 @@ func (s Server) Check(ctx context.Context) []Finding {
 	return all
 }
 
-// ports returns the TCP ports that other machines connect to.
+// ports returns the addresses, host:port, that other machines connect to.
 func (s Server) ports() (all []string) {
 	if s.Node {
-		all = append(all, "7400")
+		all = append(all, s.NodeAddress())
 	}
 	if len(s.Pools) > 0 {
-		all = append(all, "7410")
+		all = append(all, s.agentAddress())
 	}
 	if len(s.Pools) > 0 && s.NFS != "none" {
-		all = append(all, nfsPort)
+		all = append(all, net.JoinHostPort(s.exportHost(), nfsPort))
 	}
 	return all
 }
@@ -112,8 +115,11 @@ const bringUp = "if it is that of a VPN or an interface that is down, start that
 
 // CheckAddress checks that a name or an IP address belongs to this machine. A mismatch is only a note,
 // because it is expected behind a NAT.
-func CheckAddress(host string) Finding {
-	const fix = "tarn setup --address ADDRESS"
+func CheckAddress(host string) Finding { return checkAddress("--address", host) }
+
+// checkAddress is CheckAddress for the address that a flag of `tarn setup` changes.
+func checkAddress(flag, host string) Finding {
+	fix := "tarn setup " + flag + " ADDRESS"
 	if host == "" {
 		return Wrong("address", "give --address with one of `ip -brief address`", "it is not clear under which address others reach this machine")
 	}
@@ -121,8 +127,7 @@ func CheckAddress(host string) Finding {
 	if err != nil {
 		return Wrong("address", fix, "%v", err)
 	}
-	own, _ := net.InterfaceAddrs() // after an error no address matches
-	if !slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && slices.ContainsFunc(ips, n.IP.Equal) }) {
+	if !hasAny(ips) {
 		return Wrong("address", bringUp+"; else "+fix, "%s is no address of this machine", host).note()
 	}
 	if isTemporary(ips[0]) {

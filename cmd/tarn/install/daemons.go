@@ -41,17 +41,29 @@ func CheckNode(cfg controlplane.Config) []Finding {
 // CheckAgent checks the address, certificate and files that an agent needs to start. The defaults of
 // cfg must be filled in.
 func CheckAgent(cfg conf.Config) []Finding {
-	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	all := []Finding{checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
 	all = append(all, CheckDisk(cfg.DataDir))
 	if !cfg.Offsite.Enabled {
-		all = slices.Insert(all, 0, CheckAddress(host))
+		all = append(checkAgentAddresses(cfg), all...)
 	}
 	if cfg.Helper.Socket != "" && cfg.DataDir == AgentDir {
 		all = append(all, checkOwner(AgentDir, cfg.Helper.User))
 		if err := helper.CheckFile(AgentFile); err != nil {
 			all = append(all, Wrong("files", "chown root "+AgentFile+"; chmod 644 "+AgentFile, "others than root can change %s", AgentFile))
 		}
+	}
+	return all
+}
+
+// checkAgentAddresses checks the address for replication, and the one for clients. A name for clients need not be
+// known on this machine.
+func checkAgentAddresses(cfg conf.Config) []Finding {
+	if !cfg.HasTwoAddresses() {
+		return []Finding{CheckAddress(cfg.ReplicationHost())}
+	}
+	all := []Finding{checkAddress("--replication-address", cfg.ReplicationHost())}
+	if net.ParseIP(cfg.ExportHost) != nil {
+		all = append(all, checkAddress("--client-address", cfg.ExportHost))
 	}
 	return all
 }

@@ -22,6 +22,8 @@ import (
 // Server describes how a machine is to be set up.
 type Server struct {
 	Name, Zone, Address string
+	// ReplicationAddress and ClientAddress replace Address for other agents and for NFS clients. They may be empty.
+	ReplicationAddress, ClientAddress string
 	// Pools is empty on a witness.
 	Pools []string
 	// Domain is the replication domain of the pools. Default: main.
@@ -45,6 +47,12 @@ type Server struct {
 
 // NodeAddress returns the address of the machine's control-plane node.
 func (s Server) NodeAddress() string { return net.JoinHostPort(s.Address, "7400") }
+
+func (s Server) agentAddress() string {
+	return net.JoinHostPort(cmp.Or(s.ReplicationAddress, s.Address), "7410")
+}
+
+func (s Server) exportHost() string { return cmp.Or(s.ClientAddress, s.Address) }
 
 // Nodes returns the addresses in Join, preceded by that of the local node if Join lacks it.
 func (s Server) Nodes() []string {
@@ -77,7 +85,10 @@ func (s Server) NodeConfig() string {
 
 // AgentConfig returns the content of AgentFile.
 func (s Server) AgentConfig(ctx context.Context) (string, error) {
-	advertise, offsite := fmt.Sprintf("advertise = %q\n", net.JoinHostPort(s.Address, "7410")), ""
+	advertise, offsite := fmt.Sprintf("advertise = %q\n", s.agentAddress()), ""
+	if s.exportHost() != cmp.Or(s.ReplicationAddress, s.Address) {
+		advertise += fmt.Sprintf("export_host = %q\n", s.exportHost())
+	}
 	if s.Offsite {
 		advertise, offsite = "", "\n[offsite]\nenabled = true\nhold = \"30d\"\n"
 	}
@@ -91,7 +102,7 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	}
 	text += map[string]string{"kernel": "\n[export]\nserver = \"kernel\"\n", "ganesha": "\n[export]\nserver = \"ganesha\"\nlisten = \"" + s.nfsAddress() + "\"\n"}[s.NFS]
 	if s.Writable {
-		text += WritableTable(s.Address)
+		text += WritableTable(s.exportHost())
 	}
 	return text + agentLeases(s.Lease) + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = " + strconv.FormatBool(!s.Offsite) + "\n", nil
 }
@@ -107,7 +118,7 @@ func PoolTable(ctx context.Context, pool, domain string) (string, error) {
 }
 
 func (s Server) nfsAddress() string {
-	if strings.Contains(s.Address, ":") {
+	if strings.Contains(s.Address+s.ClientAddress, ":") {
 		return "[::]:2049"
 	}
 	return "0.0.0.0:2049"

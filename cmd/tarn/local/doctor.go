@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -39,6 +38,10 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	}
 	if err := needRoot(); err != nil {
 		return err
+	}
+	d, _ := readDaemons()                   // examine reports a damaged configuration
+	if o := d.findOriginal(ctx); o != nil { // the other findings would be about the original, or follow from this one
+		return a.printFindings([]install.Finding{o.finding()})
 	}
 	end, found := time.Now().Add(c.patience), examine(ctx)
 	if c.patience > 0 && hasNodeProblem(found) {
@@ -79,7 +82,7 @@ func examine(ctx context.Context) []install.Finding {
 	e := &examination{found: []install.Finding{install.CheckClock()}}
 	e.checkLocalNode(ctx)
 	e.checkLocalAgent(ctx)
-	e.add(install.CheckFirewall(ctx, e.address, e.ports)...)
+	e.add(install.CheckFirewall(ctx, e.ports)...)
 	if e.material != nil {
 		e.checkCluster(ctx)
 	}
@@ -109,9 +112,10 @@ type examination struct {
 	// configurations, and material is the certificate and key of one daemon.
 	ids, nodes []string
 	material   *identity.Material
-	// address and ports are those that other machines connect to.
-	address string
-	ports   []string
+	// ports are the addresses, host:port, that other machines connect to.
+	ports []string
+	// cable is the agent's address, if that is only for replication.
+	cable string
 }
 
 func (e *examination) add(found ...install.Finding) {
@@ -143,7 +147,7 @@ func (e *examination) checkLocalNode(ctx context.Context) {
 	if cfg = cfg.Defaults(); e.configLoaded(install.NodeFile, err) {
 		e.add(append(install.CheckNode(cfg), install.CheckReady(ctx, install.NodeUnit, cfg.Admin.Listen))...)
 		e.addDaemon(cfg.PKIDir, append([]string{cfg.Advertise}, cfg.Join...)...)
-		e.addPort(cfg.Advertise)
+		e.ports = append(e.ports, cfg.Advertise)
 	}
 }
 
@@ -157,15 +161,11 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 			e.ids = nil // the nodes need not reach it
 			e.add(checkContact(cfg))
 		} else {
-			e.addPort(cfg.Advertise)
-			e.addPort(cfg.NFSAddress())
+			e.ports = append(e.ports, cfg.Advertise, cfg.NFSAddress())
 		}
-	}
-}
-
-func (e *examination) addPort(address string) {
-	if host, port, err := net.SplitHostPort(address); err == nil {
-		e.address, e.ports = cmp.Or(e.address, host), append(e.ports, port)
+		if cfg.HasTwoAddresses() {
+			e.cable = cfg.Advertise
+		}
 	}
 }
 
@@ -174,16 +174,39 @@ func (e *examination) checkCluster(ctx context.Context) {
 	if first, _ := askNode(ctx, e.material, e.nodes, nil); len(first.GetMembers()) > 0 { // without an answer, keep the configured addresses
 		e.nodes = addressesOf(first.GetMembers())
 	}
-	for i, f := range install.CheckNodes(ctx, e.nodes) {
+	found := install.CheckNodes(ctx, e.nodes)
+	nodes, errs := make([]*tarnv1.ControlNode, len(found)), make([]error, len(found))
+	for i, f := range found {
 		if f.Level == install.OK {
-			f = e.checkNode(ctx, e.nodes[i])
+			nodes[i], errs[i] = askNode(ctx, e.material, e.nodes[i:i+1], e.ids)
+		}
+	}
+	e.spareCable(nodes)
+	for i, f := range found {
+		if f.Level == install.OK {
+			f = e.judgeNode(e.nodes[i], nodes[i], errs[i])
 		}
 		e.add(f)
 	}
 }
 
-func (e *examination) checkNode(ctx context.Context, address string) install.Finding {
-	node, err := askNode(ctx, e.material, []string{address}, e.ids)
+// spareCable turns it into a note that a node does not reach the address for replication, if the node of another
+// machine does. A witness is on no cable.
+func (e *examination) spareCable(nodes []*tarnv1.ControlNode) {
+	lacks := func(n *tarnv1.ControlNode) bool { return slices.Contains(n.GetUnreached(), e.cable) }
+	if !slices.ContainsFunc(nodes, func(n *tarnv1.ControlNode) bool { return n != nil && !slices.Contains(e.ids, n.GetId()) && !lacks(n) }) {
+		return
+	}
+	for _, n := range nodes {
+		if lacks(n) {
+			n.Unreached = slices.DeleteFunc(n.Unreached, func(at string) bool { return at == e.cable })
+			e.add(install.Finding{Level: install.Note, Subject: "address", Text: fmt.Sprintf("%s does not reach %s, so it can keep no copy of this host's shares", cmp.Or(n.GetName(), n.GetId()), e.cable)})
+		}
+	}
+}
+
+// judgeNode returns the finding about the answer of the node at address.
+func (e *examination) judgeNode(address string, node *tarnv1.ControlNode, err error) install.Finding {
 	switch off := time.Since(node.GetNow().AsTime()).Abs(); {
 	case err != nil:
 		return unanswered(address, err)

@@ -36,14 +36,17 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 			return err
 		}
 	}
-	if cause, ok := install.LocalCause(); ok && c.Address == "" {
+	if cause, ok := install.LocalCause(); ok && c.Address+c.ReplicationAddress == "" {
 		fmt.Fprintf(a.Stderr, "warning: %s\nnext: %s\n", cause.Text, cause.Fix)
 	}
 	steps, waits := c.moveSteps(a, d, others)
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
-	if d.node != nil && !reachesOthers(ctx, *d.node) {
+	if d.agent != nil {
+		addressesOfAgent(*d.agent).explain(a.Stderr)
+	}
+	if c.movesNode(d) && !reachesOthers(ctx, *d.node) {
 		host, _, _ := net.SplitHostPort(d.node.Advertise)
 		return command.Fail(command.ExitUnavailable, "this machine is changed, and waits for the other control-plane nodes, which do not answer").
 			Next("if their addresses have changed too, run on each: tarn setup --address ITS_ADDRESS --node %s", host)
@@ -54,7 +57,7 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 	if err := c.runSteps(ctx, a, waits); err != nil {
 		return err
 	}
-	if d.node != nil {
+	if c.movesNode(d) {
 		a.nameUnmoved(ctx, d)
 	}
 	return (&DoctorCmd{patience: 30 * time.Second, brief: true}).Run(ctx, a)
@@ -68,8 +71,10 @@ func (c *SetupCmd) checkMove(d daemons) (others []string, _ error) {
 	if bare, _, cut := strings.Cut(c.Address, "/"); cut {
 		return nil, command.Usage("--address takes no prefix length").Next("give --address %s", bare)
 	}
-	if f := install.CheckAddress(c.Address); c.Address != "" && f.Level != install.OK {
-		return nil, command.Fail(command.ExitRefused, "%s", f.Text).Next("give the machine that address first; `ip -brief address` lists what it has")
+	for _, address := range []string{c.Address, c.ReplicationAddress} { // clients may come through a NAT
+		if f := install.CheckAddress(address); address != "" && f.Level != install.OK {
+			return nil, command.Fail(command.ExitRefused, "%s", f.Text).Next("give the machine that address first; `ip -brief address` lists what it has")
+		}
 	}
 	var wrong config.Problems
 	for _, node := range c.Node {
@@ -85,10 +90,30 @@ func (c *SetupCmd) checkMove(d daemons) (others []string, _ error) {
 	return others, nil
 }
 
-// moveSteps returns the steps that change and restart the daemons, and those that wait for them. It updates d.node.
+// movesNode reports whether the command changes the machine's control-plane node.
+func (c *SetupCmd) movesNode(d daemons) bool {
+	return d.node != nil && (c.Address != "" || len(c.Node) > 0)
+}
+
+// moveAgent returns the steps that change the agent's addresses. It updates d.agent, and needs the former d.node.
+func (c *SetupCmd) moveAgent(d daemons) []step {
+	if d.agent == nil || c.Address+c.ReplicationAddress+c.ClientAddress == "" {
+		return nil
+	}
+	var node string
+	if d.node != nil {
+		node, _, _ = net.SplitHostPort(d.node.Advertise)
+	}
+	next := addressesOfAgent(*d.agent).after(c, node, func(host string) bool { return install.CheckAddress(host).Level == install.OK })
+	d.agent.Advertise, d.agent.ExportHost = withHost(d.agent.Advertise, next.replication), next.clients
+	return agentAddressSteps(*d.agent)
+}
+
+// moveSteps returns the steps that change and restart the daemons, and those that wait for them. It updates d.
 func (c *SetupCmd) moveSteps(a *App, d daemons, others []string) (steps, waits []step) {
 	var units []string
-	if n := d.node; n != nil {
+	steps = c.moveAgent(d)
+	if n := d.node; c.movesNode(d) {
 		if n.Advertise = withHost(n.Advertise, c.Address); len(others) > 0 {
 			n.Join = others
 			steps = append(steps, step{"let the node ask " + strings.Join(others, ", "), func(context.Context) error { return setJoin(others) }})
@@ -98,9 +123,6 @@ func (c *SetupCmd) moveSteps(a *App, d daemons, others []string) (steps, waits [
 	}
 	if len(others) > 0 {
 		steps = append(steps, nodesSteps(others)...)
-	}
-	if d.agent != nil && c.Address != "" {
-		steps = append(steps, setStep(install.AgentFile, "advertise", strconv.Quote(withHost(d.agent.Advertise, c.Address))))
 	}
 	if d.agent != nil {
 		units, waits = append(units, install.AgentUnit), append(waits, a.awaitUnit(install.AgentUnit, agentLacks))

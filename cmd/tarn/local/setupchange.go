@@ -51,6 +51,10 @@ func setStep(file, key, value string) step {
 	return step{fmt.Sprintf("set %s = %s in %s", key, value, file), func(context.Context) error { return install.SetKey(file, key, value) }}
 }
 
+func unsetStep(file, key string) step {
+	return step{fmt.Sprintf("leave %s in %s to its default", key, file), func(context.Context) error { return install.SetKey(file, key, "") }}
+}
+
 // nodesSteps returns the steps that write the control plane's addresses into this machine's agent and
 // client configurations. Clients ask the first address first.
 func nodesSteps(nodes []string) (all []step) {

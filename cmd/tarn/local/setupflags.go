@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -26,6 +27,7 @@ func (c *SetupCmd) given() []string {
 		"--reclaim": c.Reclaim != "", "--rejoin": c.Rejoin != "", "--returning": c.Returning != "", "--share-networks": c.ShareNetworks,
 		"--storage-only": c.StorageOnly, "--tag": len(c.Tag) > 0, "--was": c.Was != "", "--with-node": c.WithNode,
 		"--witness": c.Witness, "--writable": c.Writable, "--zone": c.Zone != "",
+		"--client-address": c.ClientAddress != "", "--replication-address": c.ReplicationAddress != "",
 	}
 	maps.DeleteFunc(all, func(_ string, given bool) bool { return !given })
 	return slices.Sorted(maps.Keys(all))
@@ -44,9 +46,9 @@ var flagRules = []flagRule{
 	{flag: "--leave", only: "--dry-run"},
 	{flag: "--reclaim", only: "--was --dry-run"},
 	{flag: "--interface", only: "--tag --share-networks --dry-run"},
-	{flag: "--node", only: "--address --dry-run"},
+	{flag: "--node", only: "--address --replication-address --client-address --dry-run"},
 	{flag: "--rejoin", never: "--writable --dns-name"},
-	{flag: "--witness", never: "--writable"},
+	{flag: "--witness", never: "--writable --replication-address --client-address"},
 	{flag: "--was", needs: "--reclaim"},
 	{flag: "--tag", needs: "--interface"},
 	{flag: "--share-networks", needs: "--interface"},
@@ -77,6 +79,8 @@ func (r flagRule) check(given []string) error {
 	return nil
 }
 
+var hostName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]*$`)
+
 // checkFlags refuses flags that do not go together, and values that are wrong on any machine.
 func (c *SetupCmd) checkFlags() error {
 	given := c.given()
@@ -87,6 +91,11 @@ func (c *SetupCmd) checkFlags() error {
 	}
 	var names config.Problems
 	names.DNSNames("--dns-name", c.DNSName)
+	for _, s := range [][2]string{{"--replication-address", c.ReplicationAddress}, {"--client-address", c.ClientAddress}} {
+		if ip := net.ParseIP(s[1]); s[1] != "" && (ip.IsUnspecified() || ip == nil && !hostName.MatchString(s[1])) {
+			return command.Usage("%s takes one name or IP address of this machine, without prefix length or port", s[0]).Next("`ip -brief address` lists the addresses")
+		}
+	}
 	switch {
 	case len(names.All) > 0:
 		return command.Usage("%w", errors.Join(names.All...))
@@ -105,8 +114,8 @@ func (c *SetupCmd) checkToken(i install.Invitation) error {
 	case c.Offsite && !i.Offsite:
 		return command.Usage("this token would make the machine a full member, with the rights of an operator").
 			Next("`tarn setup --invite --offsite` at home prints one for an off-site host")
-	case i.Offsite && (c.Witness || c.Writable || c.NFS+c.Address != ""):
-		return command.Usage("this token is for an off-site host, which takes none of --witness, --writable, --nfs and --address").
+	case i.Offsite && (c.Witness || c.Writable || c.NFS+c.Address+c.ReplicationAddress+c.ClientAddress != ""):
+		return command.Usage("this token is for an off-site host, which takes none of --witness, --writable, --nfs and --address, nor another address").
 			Next("give only --pool, or take a token of `tarn setup --invite`")
 	case c.Cluster != "" && c.Cluster != token.Cluster:
 		return command.Usage("--cluster %s: the token is for cluster %s", c.Cluster, token.Cluster).Next("leave --cluster out")
@@ -140,6 +149,8 @@ func (c *SetupCmd) checkRole(d daemons, i install.Invitation) error {
 	switch {
 	case c.Witness && d.agent != nil:
 		return command.Usage("--witness: this machine is set up as a storage host").Next("%s", startAnew())
+	case c.ReplicationAddress+c.ClientAddress != "" && (d.agent == nil || offsite):
+		return command.Usage("a witness and an off-site host have no address for replication or for clients").Next("run the command on the servers")
 	case c.NewCluster && d.node == nil:
 		return command.Usage("--new-cluster: this machine has joined a cluster").Next("%s", startAnew())
 	case len(c.DNSName) > 0 && d.node == nil:
@@ -167,12 +178,20 @@ func startAnew() string {
 // settings returns the settings that the command takes as given.
 func (c *SetupCmd) settings(d daemons) []setting {
 	name, address := d.nameAndAddress()
+	if d.node == nil && d.agent != nil && c.ReplicationAddress != "" { // --address then gave the one for clients
+		address = cmp.Or(d.agent.ExportHost, address)
+	}
 	all := []setting{{"--name", c.Name, name, startAnew()}}
 	if own, err := identity.LoadMaterial(d.pkiDir()); err == nil { // --rejoin may have to replace it
 		all = append(all, setting{"--cluster", c.Cluster, own.Identity().Cluster, startAnew()})
 	}
 	if !c.moves() {
 		all = append(all, setting{"--address", c.Address, cmp.Or(address, "none"), "`tarn setup --address " + c.Address + "` alone changes it"})
+	}
+	if d.agent != nil && !c.moves() {
+		all = append(all,
+			setting{"--replication-address", c.ReplicationAddress, d.agent.ReplicationHost(), "`tarn setup --replication-address " + c.ReplicationAddress + "` alone changes it"},
+			setting{"--client-address", c.ClientAddress, d.agent.ExportHost, "`tarn setup --client-address " + c.ClientAddress + "` alone changes it"})
 	}
 	if d.node != nil && !c.setsNames() {
 		all = append(all, setting{"--dns-name", joinSorted(c.DNSName), cmp.Or(joinSorted(d.node.DNSNames), "none"),
@@ -191,12 +210,12 @@ func joinSorted(names []string) string { return strings.Join(slices.Sorted(slice
 
 // moves reports whether the command changes the addresses of a machine that is set up.
 func (c *SetupCmd) moves() bool {
-	return (c.Address != "" || len(c.Node) > 0) && len(c.Pool)+len(c.DNSName) == 0 && c.Join+c.Rejoin == "" && !c.Writable
+	return (c.Address+c.ReplicationAddress+c.ClientAddress != "" || len(c.Node) > 0) && len(c.Pool)+len(c.DNSName) == 0 && c.Join+c.Rejoin == "" && !c.Writable
 }
 
 // setsNames reports whether the command changes the DNS names of a machine that is set up.
 func (c *SetupCmd) setsNames() bool {
-	return len(c.DNSName) > 0 && len(c.Pool) == 0 && c.Join+c.Address == "" && !c.Writable
+	return len(c.DNSName) > 0 && len(c.Pool) == 0 && c.Join+c.Address+c.ReplicationAddress+c.ClientAddress == "" && !c.Writable
 }
 
 func (d daemons) nameAndAddress() (name, address string) {

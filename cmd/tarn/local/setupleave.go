@@ -32,19 +32,25 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	if err := withDeparture(ctx, pools, func(d *rootcmd.Departure) error { served = d.Served(); return nil }); err != nil {
 		return err
 	}
-	ending := d.askToLeave(ctx, served)
+	clone := d.findOriginal(ctx)
+	ending := &tarnv1.LeaveResponse{ContinuedShareIds: served} // the shares and the node are the original's
+	if clone == nil {
+		ending = d.askToLeave(ctx, served)
+	} else {
+		fmt.Fprintf(a.Stdout, "%s; the cluster is not told, and %s keeps its shares and its vote\n", clone.finding().Text, clone.name)
+	}
 	copies, err := c.agreeToLeave(ctx, a, pools, ending)
 	if err != nil {
 		return err
 	}
-	if d.agent != nil && !c.DryRun {
+	if d.agent != nil && clone == nil && !c.DryRun {
 		if announcement, err := rootcmd.AnnounceDeparture(d.agent.Defaults(), ending != nil); err == nil { // otherwise the agent unmounts the datasets
 			defer announcement.Close() //nolint:errcheck // the lock ends with the process
 		}
 	}
 	bound := install.BoundUnits(ctx)
 	const tell = "tell the cluster, if it answers\nit ends the shares above, and removes this machine's control-plane node unless that is the last"
-	return c.runSteps(ctx, a, []step{
+	steps := []step{
 		{tell, func(ctx context.Context) (err error) {
 			if ending, err = d.endShares(ctx, ending, served); err == nil {
 				a.leaveCluster(ctx, d, ending)
@@ -66,7 +72,15 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 			})
 		}},
 		{"end root's consent to backups, and rename the configuration to *.left; `" + install.Purge() + "` removes the rest", d.retire},
-	})
+	}
+	if clone == nil {
+		return c.runSteps(ctx, a, steps)
+	}
+	if err := c.runSteps(ctx, a, steps[1:]); err != nil || c.DryRun {
+		return err
+	}
+	fmt.Fprintln(a.Stderr, "next, to make this machine a new server:", joinAnew())
+	return nil
 }
 
 // followLateMoves makes the datasets read-only whose shares have moved away since the plan, and says so.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"path/filepath"
 
 	"tarn/agent/conf"
@@ -26,8 +25,7 @@ func (c *SetupCmd) addWritable(ctx context.Context, a *App) error {
 	}
 	steps := engineSteps(ctx, d.agent.Export)
 	if d.agent.Writable.Engine == "" {
-		host, _, _ := net.SplitHostPort(d.agent.Advertise)
-		table := install.WritableTable(host)
+		table := install.WritableTable(d.agent.ExportHost)
 		steps = append(steps, step{"add to " + install.AgentFile + table, func(context.Context) error { return install.Append(install.AgentFile, table) }})
 	}
 	last, err := c.newPools(ctx, a)

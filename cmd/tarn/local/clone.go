@@ -1,0 +1,194 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"tarn/agent/conf"
+	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane"
+	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// original is the server of which this machine is a clone.
+type original struct {
+	name, address string
+	proof         proof
+}
+
+// proof says how an original was found.
+type proof int
+
+const (
+	// answers: another process has this machine's identity now.
+	answers proof = iota
+	// answered: this machine's node has met such a process since its start.
+	answered
+	// agentAnswers: an agent with this machine's identity answers at an address that this machine lacks, and the one
+	// here is not ready. Behind a NAT, they can be the same.
+	agentAnswers
+)
+
+// probeTime is how long one address has to answer.
+const probeTime = 3 * time.Second
+
+// findOriginal returns nil unless another machine has the identity of one of this machine's daemons.
+func (d daemons) findOriginal(ctx context.Context) *original {
+	var found *original
+	if d.node != nil {
+		var itself bool
+		if found, itself = originalNode(ctx, *d.node); itself {
+			return nil
+		}
+	}
+	if d.agent != nil && !d.agent.Offsite.Enabled && (found == nil || found.proof == answered) {
+		found = cmp.Or(originalAgent(ctx, *d.agent), found)
+	}
+	if found != nil {
+		found.name, _ = d.nameAndAddress()
+	}
+	return found
+}
+
+// originalNode asks the addresses of other machines that a node has or had. itself means that a NAT leads one of them here.
+func originalNode(ctx context.Context, cfg controlplane.Config) (_ *original, itself bool) {
+	m, err := identity.LoadMaterial(cfg.PKIDir)
+	if err != nil {
+		return nil, false
+	}
+	own := probeNode(ctx, m, onLoopback(cfg.Listen))
+	if own == nil && takesConnections(ctx, onLoopback(cfg.Listen)) { // there is nothing to compare with
+		return nil, false
+	}
+	for _, at := range foreign(append(listedAddresses(ctx, m, own), cfg.Advertise)) {
+		switch there := probeNode(ctx, m, at); {
+		case there.GetId() != m.Identity().ID:
+		case own != nil && there.GetInstance() == own.GetInstance():
+			itself = true
+		default:
+			return &original{address: at, proof: answers}, false
+		}
+	}
+	if at := own.GetOriginalAddress(); at != "" {
+		return &original{address: at, proof: answered}, false
+	}
+	return nil, itself
+}
+
+// listedAddresses returns the address that a node has for itself. If it waits, it adds the one that the others have.
+func listedAddresses(ctx context.Context, m *identity.Material, own *tarnv1.ControlNode) (all []string) {
+	members := own.GetMembers()
+	for _, other := range own.GetMembers() {
+		if own.GetWaitsFor() != "" && other.GetId() != own.GetId() {
+			members = slices.Concat(members, probeNode(ctx, m, other.GetAddress()).GetMembers())
+		}
+	}
+	for _, s := range members {
+		if s.GetId() == own.GetId() {
+			all = append(all, s.GetAddress())
+		}
+	}
+	return all
+}
+
+// originalAgent asks the addresses of an agent that belong to other machines.
+func originalAgent(ctx context.Context, cfg conf.Config) *original {
+	m, err := identity.LoadMaterial(cfg.PKIDir)
+	if err != nil {
+		return nil
+	}
+	for _, at := range foreign([]string{cfg.Advertise, withHost(cfg.Advertise, cfg.ExportHost)}) {
+		switch {
+		case install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen).Level == install.OK: // the cluster admits one machine
+			return nil
+		case agentID(ctx, m, at) != m.Identity().ID:
+		case takesConnections(ctx, onLoopback(cfg.Listen)):
+			return &original{address: at, proof: agentAnswers}
+		default:
+			return &original{address: at, proof: answers}
+		}
+	}
+	return nil
+}
+
+// foreign returns the addresses, host:port, that this machine lacks, each once.
+func foreign(addresses []string) []string {
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(addresses))), func(at string) bool {
+		host, _, _ := net.SplitHostPort(at)
+		return install.HasAddress(host)
+	})
+}
+
+// onLoopback returns an address at which this machine reaches its own listener.
+func onLoopback(listen string) string {
+	if host, _, _ := net.SplitHostPort(listen); host == "" || net.ParseIP(host).IsUnspecified() {
+		return withHost(listen, "127.0.0.1")
+	}
+	return listen
+}
+
+func takesConnections(ctx context.Context, address string) bool {
+	return install.CheckNodes(ctx, []string{address})[0].Level == install.OK
+}
+
+// probeNode returns the answer of the node at an address, or nil.
+func probeNode(ctx context.Context, m *identity.Material, address string) *tarnv1.ControlNode {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	if !takesConnections(ctx, address) { // the client would try again
+		return nil
+	}
+	node, _ := askNode(ctx, m, []string{address}, nil)
+	return node
+}
+
+// agentID returns the id in the certificate of the agent at an address, or "".
+func agentID(ctx context.Context, m *identity.Material, address string) string {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	conn, err := (&tls.Dialer{Config: m.ClientConfig(identity.RoleAgent)}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()                                           //nolint:errcheck // nothing was sent
+	peer, _ := identity.Peer(conn.(*tls.Conn).ConnectionState()) // the handshake has checked it
+	return peer.ID
+}
+
+// finding names the clone, and the steps that make it a new server.
+func (o *original) finding() install.Finding {
+	fix := "to make it a new server: `tarn setup --leave`, which changes only this machine; " + joinAnew()
+	text := fmt.Sprintf("this machine is a clone of %s, which runs at %s", o.name, o.address)
+	switch o.proof {
+	case answered:
+		text = fmt.Sprintf("this machine is a clone of %s, which has run at %s beside it", o.name, o.address)
+		fix += ". If that machine is gone for good, and this one is to take its place: `tarn setup --address ADDRESS`"
+	case agentAnswers:
+		fix += ". If a NAT leads that address to this machine, it is no clone: `systemctl stop " + install.AgentUnit + "`, and repeat the command"
+	case answers:
+	}
+	return install.Wrong("clone", fix, "%s", text)
+}
+
+// joinAnew returns the steps of a clone after `tarn setup --leave`.
+func joinAnew() string {
+	return "`" + install.Purge() + "`; install the package again; then the command that `tarn setup --invite` prints on a server of the cluster, with --name NAME"
+}
+
+// refuseClone returns an error on the clone of a running server. Every change would be made in that server's name.
+func refuseClone(ctx context.Context) error {
+	d, _ := readDaemons() // the change reports a damaged configuration
+	o := d.findOriginal(ctx)
+	if o == nil || o.proof == answered {
+		return nil
+	}
+	f := o.finding()
+	return command.Fail(command.ExitRefused, "nothing was changed: %s", f.Text).Next("%s", f.Fix)
+}
