@@ -106,6 +106,9 @@ func TestRefusalsAreTold(t *testing.T) {
 	if err := c.Remount(t.Context(), "tank/home", true); !errors.Is(err, zfs.ErrPermission) {
 		t.Errorf("remount: %v", err)
 	}
+	if err := c.FenceWritable(t.Context(), "tank/home"); !errors.Is(err, zfs.ErrPermission) {
+		t.Errorf("fence of a dataset that is not tarn's: %v", err)
+	}
 	if _, err := c.Holders(t.Context(), "../1"); !errors.Is(err, zfs.ErrPermission) {
 		t.Errorf("holders: %v", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -162,9 +163,13 @@ func (w *Worker) change(ctx context.Context, a action) error {
 			return err
 		}
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
+		w.s.foundMount = false
 		w.mountSeen()
 	case doUnmount:
 		if err := w.unmount(ctx, name); err != nil {
+			if errors.Is(err, home.ErrWaits) {
+				w.cfg.Team.askToClear()
+			}
 			return err
 		}
 		ds.Mounted, w.s.released = false, true

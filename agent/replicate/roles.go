@@ -227,7 +227,7 @@ func followRules(s *state) []rule {
 		// Otherwise clients would see the directory underneath the mountpoint.
 		may(s.reachable() && !s.f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
 		may(!export && s.reachable(), do(doUnexport)),
-		may(!show && s.f.ds.Mounted || s.f.astray && !s.released, do(doUnmount)),
+		may((!show && s.f.ds.Mounted || s.f.astray && !s.released) && !s.onlyRead(), do(doUnmount)),
 		may(s.props.outdated && !s.inRecovery(), do(doAskProperties)),
 		may(s.propertiesDue(), do(doProperties)),
 		may(show && s.confirmed && s.propertiesRead() && !s.f.ds.Mounted && !s.reachable(), do(doMount)),

@@ -76,6 +76,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.takeListing()
 		w.noteDamage()
 		w.s.starting = w.cfg.Team.starts(w)
+		w.s.crowdsOut = w.s.following() && w.cfg.Team.clears()
 		w.updateNeighbours()
 		w.finishResync()
 		w.giveUpRevert()
@@ -199,6 +200,7 @@ func (w *Worker) refresh(ctx context.Context) error {
 		return err
 	}
 	w.noticeUnmount(f)
+	w.s.foundMount = w.s.foundMount || !w.s.mounted()
 	w.s.f, w.stale, w.s.touched, w.key.seen, w.s.changedAt = f, false, false, time.Now(), time.Now()
 	if comparing {
 		// A resync also checks for local writes after the head, which otherwise only a failed receive

@@ -52,6 +52,8 @@ type state struct {
 	// unmounted does not prove that: the dead-man's fence only detaches the path, and open file
 	// descriptors can still write.
 	released bool
+	// foundMount means that the present mount, if there is one, was not made by this worker.
+	foundMount bool
 	// opened means that the dataset has been mounted since this process started.
 	opened bool
 	// unlisted means that the engine cannot list holds.
@@ -76,6 +78,8 @@ type state struct {
 	asideDamage error
 	// sourceAway means that the replica pulls, and cannot reach its source.
 	sourceAway bool
+	// crowdsOut is Team.clears as of the present step, for a copy.
+	crowdsOut bool
 	// uncopiedMembers is the argument of Worker.SeeUncopied, or nil.
 	uncopiedMembers *asof.Journal
 }
@@ -196,12 +200,6 @@ func (s *state) mounted() bool { return s.f.ds != nil && s.f.ds.Mounted }
 // open reports whether writes may still be possible, through the mount or an open file descriptor.
 func (s *state) open() bool {
 	return s.f.ds != nil && !s.f.ds.Volume && (s.f.ds.Mounted || !s.released)
-}
-
-// onlyRead reports whether a person has mounted an owner read-only while it waits for its right.
-func (s *state) onlyRead() bool {
-	waits := s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && s.f.marks.Role == inventory.RolePrimary && !s.held && !s.a.GetPaused()
-	return waits && (s.mounted() || s.f.astray) && s.f.ds.ReadOnly
 }
 
 func (s *state) token() bool { return s.f.ds != nil && s.f.ds.ResumeToken != "" }

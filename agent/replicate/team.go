@@ -49,6 +49,8 @@ type Team struct {
 	blocked  map[string]time.Time // by replica: from when on a failure counts
 	resting  map[*Worker]bool     // they wait for the end of the start
 	finals   *finals              // the snapshots that have not been ordered yet
+
+	clearUntil time.Time // see askToClear
 }
 
 // finals are the final snapshots of one call.

@@ -117,3 +117,16 @@ func TestTreeOfAnOwnerThatWaitsIsMountedByAGuest(t *testing.T) {
 		0s await
 	`)
 }
+
+func TestMountedCopyOfATreeFollowsARenameAndTakesOver(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s mount s2 plain
+		70s zfs-rename a/m a/o
+		0s calm
+		0s mount s2 plain
+		70s promote a s2
+		0s await
+	`)
+}
