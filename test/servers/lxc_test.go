@@ -1,7 +1,9 @@
 package servers
 
 import (
+	"fmt"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"tarn/internal/testenv"
@@ -24,6 +26,7 @@ func TestLXC(t *testing.T) {
 	})
 	s.step("closed", s.formerOwnerStaysClosed)
 	s.step("lease", s.lxcDiesWithTheLease)
+	s.step("read", s.ownerIsReadWhileItWaits)
 }
 
 // fetchLXC downloads the packages that the machines' image lacks, with a state of apt of its own.
@@ -72,16 +75,28 @@ func (s *site) lxcWrites(m machine) {
 	s.until(m, `pgrep -x boxed && before=$(wc -l </tank/app/db/lines) && sleep 2 && test $(wc -l </tank/app/db/lines) -gt $before`)
 }
 
-// formerOwnerStaysClosed makes a copy writable, while a program has it mounted in a namespace of its own.
+// formerOwnerStaysClosed makes a copy writable for a guest: at its path, and then in a mount namespace of the guest's own.
 func (s *site) formerOwnerStaysClosed() {
-	s.until(s1, "tarn check && mountpoint /tank/app/db")
-	s.sh(s1, `zfs set readonly=off tank/app/db
-		systemd-run --unit guest -p PrivateMounts=yes sh -ec 'mount -t zfs -o zfsutil tank/app/db /mnt; exec 3>>/mnt/stray; while echo x >&3; do sleep 1; done'`)
-	took := s.sh(s1, "while [ $SECONDS -lt 40 ] && systemctl -q is-active guest; do sleep 1; done; echo $SECONDS s; systemctl is-active guest || true")
-	if s.quiet(s1, "systemctl -q is-active guest && echo writes || true") != "" {
-		testenv.Broken(s.t, "the former owner takes writes after %s", took)
+	const guest = `zfs set readonly=off tank/app/db; systemctl reset-failed
+		systemd-run --unit guest -p PrivateMounts=%s sh -ec 'mount -t zfs -o zfsutil tank/app/db /mnt; exec 3>>/mnt/stray; while echo x >&3; do sleep 1; done'
+		SECONDS=0; while [ $SECONDS -lt 25 ] && systemctl -q is-active guest; do sleep 1; done
+		echo $SECONDS s; journalctl -o cat -u guest -u tarn-agent --since -1min | tail; ! systemctl -q is-active guest || echo still writes`
+	for _, private := range []string{"no", "yes"} {
+		s.until(s1, "tarn replica show app/s1 | grep 'state .* in_sync'")
+		if out := s.sh(s1, fmt.Sprintf(guest, private)); strings.Contains(out, "still writes") {
+			testenv.Broken(s.t, "the former owner takes writes: %s", out)
+		}
+		s.until(s1, "! grep tank/app/db /proc/mounts && test $(zfs get -H -o value readonly tank/app/db) = on")
 	}
-	s.until(s1, "journalctl -u tarn-agent | grep 'was mounted writable' && mountpoint /tank/app/db && test $(zfs get -H -o value readonly tank/app/db) = on")
+}
+
+// ownerIsReadWhileItWaits mounts the share by hand while there is no leader. It must become writable by itself.
+func (s *site) ownerIsReadWhileItWaits() {
+	s.sh(s1, "systemctl stop tarn-controlplane")
+	s.until(s2, "! grep tank/app /proc/mounts && test $(zfs get -H -o value readonly tank/app) = on")
+	s.sh(s2, "zfs mount -o ro tank/app; sleep 15; test -e /tank/app/mapped")
+	s.sh(s1, "systemctl start tarn-controlplane")
+	s.lxcWrites(s2)
 }
 
 // lxcDiesWithTheLease freezes the agent and lxc-start, so that only the dead-man can end the container.
