@@ -10,7 +10,6 @@ import (
 
 	"tarn/agent/cloneguard"
 	"tarn/agent/conf"
-	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
 	"tarn/agent/rights"
@@ -18,6 +17,7 @@ import (
 	"tarn/agent/saved"
 	"tarn/agent/stream"
 	"tarn/agent/survey"
+	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
@@ -41,9 +41,11 @@ type Agent struct {
 	peers    *peers            // the host's certificate, and its connections to other agents
 
 	workers *workers.Set // the assignment and the worker of each replica
-	places  home.Places  // root's record of the datasets in place
-	nfs     *nfsServer   // probes whether the NFS server responds
-	reports *reports     // the latest report of each replica
+	places  rootRecord   // root's record of the datasets in place
+	ways    *ways.Watch
+	binds   *ways.Binds
+	nfs     *nfsServer // probes whether the NFS server responds
+	reports *reports   // the latest report of each replica
 
 	offsite *offsiteHost       // delays orders that destroy data; nil unless the host is off-site
 	saved   *saved.Assignments // the work with which the next agent begins

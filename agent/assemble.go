@@ -25,6 +25,7 @@ func (a *Agent) assemble() (err error) {
 	if a.places, err = openPlaces(a.cfg, a.storage.Storage, a.workers); err != nil {
 		return err
 	}
+	a.ways, a.binds = newWays(a.cfg, a.places, a.workers)
 
 	// The rights to destroy and to write.
 	if a.offsite, err = newOffsiteHost(a.cfg, a.peers, a.workers); err != nil {
@@ -144,6 +145,7 @@ func (a *Agent) newPools() (*hostPools, error) {
 		host:      a.cfg,
 		storage:   a.storage,
 		places:    a.places,
+		binds:     a.binds,
 		board:     a.board,
 		replicas:  a.workers,
 		exports:   a.exports,
@@ -205,6 +207,7 @@ func (a *Agent) newFactory() (*workerFactory, error) {
 		storage:  a.storage,
 		places:   a.places,
 		replicas: a.workers,
+		binds:    a.binds,
 		equip:    a.pools.equip,
 		lease:    a.lease,
 		exports:  a.exports,
@@ -278,6 +281,7 @@ func (a *Agent) newReporter() *reporter {
 		live:        a.liveness,
 		clients:     &a.clients,
 		closedPorts: a.ports.closed,
+		ways:        a.ways,
 		offsite:     a.offsite,
 		saved:       a.saved,
 	}
@@ -291,6 +295,7 @@ func (a *Agent) newExaminer() *inquiry.Examiner {
 		Places:            a.places,
 		PoolOf:            a.pools.inventoryOf,
 		PreviewTree:       a.trees.Preview,
+		TreeCandidates:    a.trees.Candidates,
 		UnboundContainers: containers{a.cfg, a.workers}.unbound,
 	}
 }

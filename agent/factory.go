@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tarn/agent/conf"
+	"tarn/agent/export"
 	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
@@ -15,6 +16,7 @@ import (
 	"tarn/agent/retention"
 	"tarn/agent/rights"
 	"tarn/agent/stream"
+	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -37,6 +39,7 @@ type factoryConfig struct {
 	cfg      Config
 	storage  *hostStorage
 	places   home.Places
+	binds    *ways.Binds
 	replicas *workers.Set
 	// equip adds the parts of a worker's pool, or says why that cannot be used.
 	equip   func(*replicate.Config) error
@@ -70,6 +73,9 @@ func newWorkerFactory(c factoryConfig) (f *workerFactory, err error) {
 	if host, ok := c.storage.Storage.(*zfs.Host); ok && c.cfg.Helper.Socket != "" {
 		f.common.CheckClone = host.CheckClone
 	}
+	if c.cfg.Export.Server == conf.ExportKernel {
+		f.common.OnlyForeignExport = func(mountpoint string) bool { return export.OnlyForeign(hostparts.KernelConfig(c.cfg), mountpoint) }
+	}
 	if c.cfg.Storage != conf.StorageDir { // storage "dir" cannot encrypt
 		f.common.Keys, err = keys.Open(c.cfg.Encryption.KeyDir)
 	}
@@ -94,6 +100,7 @@ func (f *workerFactory) commonConfig() replicate.Config {
 		Targets:    hostparts.OpenTargets(f.cfg),
 		Users:      hostparts.NewUsers(f.cfg).Of,
 		Containers: containers{f.cfg, f.replicas}.unbound,
+		Binds:      f.binds.Tell,
 		Stopped:    f.lease.Stopped,
 
 		Assigned:       f.replicas.DatasetOf,

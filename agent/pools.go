@@ -19,6 +19,7 @@ import (
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -49,6 +50,7 @@ type poolsConfig struct {
 	host     Config
 	storage  *hostStorage
 	places   home.Places
+	binds    *ways.Binds
 	board    *stream.Board
 	replicas *workers.Set
 	exports  hostparts.Exporter
@@ -100,6 +102,7 @@ func newOrphans(c poolsConfig, inventories map[string]*inventory.Pool) *pools.Or
 		Exports:  c.unexports,
 		Targets:  hostparts.OpenTargets(c.host),
 		Places:   c.places,
+		Binds:    c.binds.Tell,
 		Pools:    inventories,
 		Replicas: c.replicas,
 		Leased:   c.leased,

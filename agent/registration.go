@@ -113,7 +113,10 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 	able, err := s.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
-		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true", pledgeFeature: "true", inPlaceFeature: "true", backupFeature: "true"}
+		return map[string]string{
+			"storage_engine": cfg.Storage, standingFeature: "true", pledgeFeature: "true", inPlaceFeature: "true", backupFeature: "true",
+			extraspec.AnonUIDKey: "true",
+		}
 	}
 	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
 	for name, on := range map[string]bool{
@@ -122,6 +125,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
 		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true, extraspec.OneInstantKey: true,
+		extraspec.AnonUIDKey: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}

@@ -14,6 +14,7 @@ import (
 	"tarn/agent/inquiry"
 	"tarn/agent/ring"
 	"tarn/agent/saved"
+	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
@@ -40,6 +41,7 @@ type reporter struct {
 	live        *liveness
 	clients     *connections
 	closedPorts func() []string
+	ways        *ways.Watch
 	offsite     *offsiteHost // nil unless the host is off-site
 	saved       *saved.Assignments
 	leader      leadersReports
@@ -103,6 +105,7 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 	req.CertificateEndsAt = timestamppb.New(r.peers.certificateEnds())
 	req.SystemDisk = sysdisk.Look(r.cfg.DataDir)
 	req.ClosedNfsAddresses = r.closedPorts()
+	req.Ways = r.ways.Found()
 	r.lease.Tell(req)
 	r.saved.HoldBack(req.GetReplicas())
 	r.leader.abridge(req, time.Now(), r.replicas.Assignment)

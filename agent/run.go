@@ -126,7 +126,7 @@ func (a *Agent) work(ctx context.Context) error {
 	a.supervisor.Begin(ctx)
 	group.Go(func() error {
 		return loop.RunAll(ctx, a.lease.Run, a.saved.Run, a.feed.Run, a.pools.Run, a.trees.Run, a.offsite.run,
-			a.nfs.run, a.ports.run, a.renewAddresses, a.dismissClients, a.noteNames, a.serveLocalView)
+			a.nfs.run, a.ports.run, a.ways.Run, a.renewAddresses, a.dismissClients, a.noteNames, a.serveLocalView)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx); err != nil {

@@ -65,6 +65,7 @@ var methods = map[Method]kinds{
 	"ListShares":                {it, all, it, it, it},
 	"UpdateShare":               {it, all, it, it, it}, // the members get its name
 	"SetShareSpecs":             {it, all, whole("share set GROUP"), it, it},
+	"SetShareSpecs access":      {it, all, it, it, it}, // only extraspec.AccessKeys change
 	"SetShareMetadata":          {it, it, it, it, it},
 	"UnsetShareMetadata":        {it, it, it, it, it},
 	"ExtendShare":               {it, byZFS, byZFS, it, asItIs},
@@ -174,11 +175,15 @@ func (s *state) CheckMethod(method Method, field string, share *tarnv1.Share) *E
 }
 
 // methodOf returns the row of a command on a backup, or on a share of a group.
-func methodOf(share *tarnv1.Share, args proto.Message) Method {
+func (s *state) methodOf(share *tarnv1.Share, args proto.Message) Method {
 	switch c := args.(type) {
 	case *raftv1.PromoteReplica:
 		if c.GetLastResort() {
 			return "PromoteReplica last_resort"
+		}
+	case *raftv1.SetShareSpecs:
+		if s.changesOnlyAccess(share, c) {
+			return "SetShareSpecs access"
 		}
 	case *raftv1.DeleteShare:
 		if c.GetForce() || share.GetTree() != nil && Cloned(share) {

@@ -101,10 +101,10 @@ func (tx *txn) newMember(group *tarnv1.Share, d *tarnv1.TreeDataset) *tarnv1.Sha
 
 func isEncrypted(s *tarnv1.Share) bool { return extraspec.Encrypted(s.GetExtraSpecs()) }
 
-// followSpecs gives a member the extra specs of its group, except for those that tarn must not apply to
+// followSpecs gives a member the extra specs of its group, except for its own and those that tarn must not apply to
 // its dataset or that depend on it.
 func followSpecs(m, group *tarnv1.Share, encrypted bool) {
-	m.ExtraSpecs, m.ReplicationType, m.Rpo = maps.Clone(group.GetExtraSpecs()), group.GetReplicationType(), group.GetRpo()
+	m.ExtraSpecs, m.ReplicationType, m.Rpo = specsBelow(group, m), group.GetReplicationType(), group.GetRpo()
 	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
 	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && (!encrypted || IsBackup(group))
 	m.AccessRevision, m.ReadableUntil = max(m.GetAccessRevision(), group.GetAccessRevision()), group.GetReadableUntil()

@@ -48,7 +48,8 @@ func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if specsDiffer(old, next, extraspec.SquashKey, extraspec.AddressKey, extraspec.AddressPoolKey) || old.GetReplicationType() != next.GetReplicationType() {
+	keys := append(extraspec.AccessKeys(), extraspec.AddressKey, extraspec.AddressPoolKey)
+	if specsDiffer(old, next, keys...) || old.GetReplicationType() != next.GetReplicationType() {
 		next.AccessRevision = tx.s.index // hosts apply the rules again
 	}
 	if now := next.GetServiceAddress(); now.GetAddress() != old.GetServiceAddress().GetAddress() {
@@ -74,6 +75,12 @@ func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err 
 	}
 	next = changeShare(old)
 	if err := tx.applySpecs(next, c.GetPromise()); err != nil {
+		return nil, nil, err
+	}
+	if group, ok := tx.s.Share(old.GetGroupId()); ok && tx.s.changesOnlyAccess(old, c) {
+		followSpecs(next, group, isEncrypted(old)) // a key that is reset gets the group's value, not the type's
+	}
+	if err := tx.checkAnonymousChange(old, next); err != nil {
 		return nil, nil, err
 	}
 	if err := tx.checkReplicationChange(old, next); err != nil {

@@ -138,7 +138,7 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 	if share.GetGroupId() == "" && !IsBackup(share) {
 		return v.apply(tx, args)
 	}
-	method := methodOf(share, args)
+	method := tx.s.methodOf(share, args)
 	if err := cmp.Or(tx.s.CheckMethod(method, "id", share), tx.checkTreeRevert(share, method)); err != nil {
 		return nil, err
 	}

@@ -51,8 +51,10 @@ const (
 	// an epoch that passes a foreign one has no base. A denial waits for a readable copy that is being created.
 	// It adds tarn:one_instant and tarn:pool_encryption.
 	Version13 = 13
+	// Version14 adds tarn:anonuid, tarn:anongid and tarn:inherit_access, and a member's own values of extraspec.AccessKeys.
+	Version14 = 14
 	// CommandVersion is the newest version of Command that this build understands.
-	CommandVersion = Version13
+	CommandVersion = Version14
 )
 
 // VersionOf returns the command version that the cluster must have before cmd may be proposed. A
@@ -70,6 +72,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
+	if usesAccessSpecs(cmd) {
+		return Version14
+	}
 	if cmd.GetRemoveHost().GetAttested() || cmd.GetCommitSeal().GetAhead() ||
 		setsSpec(cmd, extraspec.OneInstantKey) || setsSpec(cmd, extraspec.PoolEncryptionKey) {
 		return Version13

@@ -70,7 +70,7 @@ var arrows = map[string][]string{
 	},
 	"agent": {
 		"agent/conf", "agent/hostparts",
-		"agent/cloneguard", "agent/inquiry", "agent/rights", "agent/ring", "agent/saved", "agent/survey", "agent/workers",
+		"agent/cloneguard", "agent/inquiry", "agent/rights", "agent/ring", "agent/saved", "agent/survey", "agent/ways", "agent/workers",
 		"agent/assigned", "agent/cadence", "agent/divergent", "agent/endpoint", "agent/export", "agent/home",
 		"agent/inventory", "agent/keys", "agent/lease", "agent/mirror", "agent/offsite", "agent/place", "agent/pools",
 		"agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
@@ -83,16 +83,17 @@ var arrows = map[string][]string{
 		"agent/stream", "zfs", "proto/tarn/v1",
 	},
 	"agent/cloneguard": {},
+	"agent/ways":       {"agent/export", "agent/inventory", "agent/place", "zfs", "proto/tarn/v1"},
 	"agent/ring": {
 		"agent/conf", "agent/hostparts", "controlplane/gossip", "controlplane/identity", "metrics", "proto/tarn/v1",
 	},
 	"agent/survey": {
 		"agent/conf", "agent/home", "agent/hostparts", "agent/inventory", "agent/naming", "agent/place", "agent/properties",
-		"agent/replicate", "agent/tree", "agent/workers", "zfs", "proto/tarn/v1",
+		"agent/replicate", "agent/tree", "agent/ways", "agent/workers", "zfs", "proto/tarn/v1",
 	},
 	"agent/inquiry": {
 		"agent/adoption", "agent/conf", "agent/divergent", "agent/export", "agent/home", "agent/hostparts", "agent/inventory",
-		"agent/offsite", "agent/place", "agent/privsep", "agent/replicate", "agent/stream", "agent/workers", "zfs",
+		"agent/offsite", "agent/place", "agent/privsep", "agent/replicate", "agent/stream", "agent/tree", "agent/ways", "agent/workers", "zfs",
 		"proto/tarn/v1",
 	},
 	"agent/saved": {"agent/conf", "agent/workers", "proto/tarn/v1"},

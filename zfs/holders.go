@@ -76,8 +76,8 @@ func (u *Users) Of(ctx context.Context, mountpoint string) ([]string, error) {
 
 func (u *Users) scan(_ context.Context, mountpoints []string) ([][]string, []error) {
 	defer func() { u.ended = time.Now() }()
-	found := holders(mountpoints...)
 	table, _ := mounts.Current() // an unreadable table counts as empty
+	found := holdersAtAllMounts(table, mountpoints)
 	others := otherNamespaces()
 	for i, dir := range mountpoints {
 		m, _ := table.At(dir)
@@ -92,6 +92,26 @@ func (u *Users) scan(_ context.Context, mountpoints []string) ([][]string, []err
 		}
 	}
 	return found, make([]error, len(mountpoints))
+}
+
+// holdersAtAllMounts is holders for the datasets at the mountpoints, including their bind mounts.
+func holdersAtAllMounts(table mounts.Table, mountpoints []string) [][]string {
+	dirs, owners := slices.Clone(mountpoints), []int(nil)
+	for i, dir := range mountpoints {
+		own, _ := table.At(dir)
+		for _, m := range zfsMounts(table, func(m *mounts.Mount) bool { return m.Device == own.Device && !inside(m.Dir, dir) }) {
+			dirs, owners = append(dirs, m.dir), append(owners, i)
+		}
+	}
+	found := holders(dirs...)
+	for j, i := range owners {
+		for _, process := range found[len(mountpoints)+j] {
+			if !slices.Contains(found[i], process) {
+				found[i] = append(found[i], process)
+			}
+		}
+	}
+	return found[:len(mountpoints)]
 }
 
 func mountLabel(dir string) string { return "the mount at " + dir }

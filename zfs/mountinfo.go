@@ -37,15 +37,23 @@ func deviceMounted(device string) (bool, error) {
 	return len(zfsMounts(table, func(m *mounts.Mount) bool { return m.Device == device })) > 0, err
 }
 
-// zfsMounts returns the ZFS mounts in table that wanted accepts. With fusermount(1), any user can
+// DatasetOf returns the dataset or snapshot of a mount, or "" for another file system. With fusermount(1), any user can
 // create a mount that claims the type fuse.zfs and any dataset name. Only user_id is set by the
 // kernel, so a FUSE mount counts only if it is root's, as those of zfs-fuse are.
+func DatasetOf(m mounts.Mount) string {
+	if m.Type == "zfs" || m.Type == "fuse.zfs" && slices.Contains(strings.Split(m.Super, ","), "user_id=0") {
+		return m.Source
+	}
+	return ""
+}
+
+// zfsMounts returns the ZFS mounts in table that wanted accepts.
 func zfsMounts(table mounts.Table, wanted func(*mounts.Mount) bool) []mount {
 	var list []mount
 	for i := range table {
 		m := &table[i]
 		fuse := m.Type == "fuse.zfs"
-		if wanted(m) && (m.Type == "zfs" || fuse && slices.Contains(strings.Split(m.Super, ","), "user_id=0")) {
+		if wanted(m) && DatasetOf(*m) != "" {
 			list = append(list, mount{options: m.Options, dataset: m.Source, dir: m.Dir, device: m.Device, fuse: fuse})
 		}
 	}

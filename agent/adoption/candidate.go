@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 
 	"tarn/agent/home"
 	"tarn/agent/inventory"
@@ -52,7 +51,7 @@ func Look(ctx context.Context, e home.Engine, base, name string, assigned func(r
 		versions, err := e.Versions(ctx, name)
 		c.Empty = err == nil && len(versions) == 0
 	}
-	fstab, _ := os.ReadFile("/etc/fstab") // a host may have none
+	fstab, _ := os.ReadFile(mounts.FstabFile) // a host may have none
 	c.InFstab = mountsAtBoot(string(fstab), name)
 	if len(list) > 1 {
 		c.Below = list[1].Name
@@ -70,13 +69,7 @@ func (c *Candidate) lostBy() string {
 
 // mountsAtBoot reports whether the text of an fstab(5) mounts the dataset without being asked.
 func mountsAtBoot(fstab, dataset string) bool {
-	for line := range strings.Lines(fstab) {
-		fields := append(strings.Fields(line), "", "", "", "")
-		if mounts.Unescape(fields[0]) == dataset && !slices.Contains(strings.Split(fields[3], ","), "noauto") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(mounts.ParseFstab(fstab), func(l mounts.FstabLine) bool { return l.Source == dataset && !l.Has("noauto") })
 }
 
 // PathFor returns the path to claim for a dataset in place: the share's, or a default one if it has no mountpoint.

@@ -74,6 +74,8 @@ func (f fencer) fence(lapse context.Context, t lease.Target, grace time.Duration
 		defer close(done)
 		cut = f.cutOff(lapse, cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
 	}()
+	// A disk that hangs must not delay the fence. If the seal fails, the agent tries again and warns.
+	go func() { _ = place.SealBinds(f.dir, cmp.Or(t.Replica, path.Base(t.Dataset))) }()
 	current, doubt := f.current(headStart, t)
 	select {
 	case <-done:

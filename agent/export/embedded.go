@@ -165,6 +165,7 @@ func (e *Embedded) serve(export Export) error {
 	squash := map[Squash]nfs3.Squash{SquashNone: nfs3.SquashNone, SquashRoot: nfs3.SquashRoot, SquashAll: nfs3.SquashAll}
 	return e.server.Export(nfs3.Export{
 		Path: export.Mountpoint, Name: export.Name, FSID: nfs3.FSID(id), Squash: squash[export.Squash], Mount: below == nil,
+		Anonymous: (*nfs3.Identity)(export.Anonymous),
 		Access: func(addr netip.Addr) (bool, bool) {
 			client, ok := matchClient(export.Clients, addr)
 			return client.ReadOnly, ok

@@ -283,7 +283,8 @@ func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export) bool {
 // a starting server does not restore revoked access. The next Apply exports the share again.
 func (g *Ganesha) outdate(export Export) error {
 	old, _ := g.table.at(export.Mountpoint)
-	if old.FSID == export.FSID && old.ReadOnly == export.ReadOnly && old.Squash == export.Squash && slices.Equal(old.Clients, export.Clients) {
+	sameUsers := old.Squash == export.Squash && old.anonymous() == export.anonymous()
+	if old.FSID == export.FSID && old.ReadOnly == export.ReadOnly && sameUsers && slices.Equal(old.Clients, export.Clients) {
 		return nil
 	}
 	if err := os.Remove(g.where.file(export.Mountpoint)); err != nil && !errors.Is(err, fs.ErrNotExist) {

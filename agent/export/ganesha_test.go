@@ -226,6 +226,14 @@ func checkSquash(t *testing.T, e exporter, version int, server netip.AddrPort, d
 			t.Errorf("squash %v: user %d made a file of %d, %v; want %d", c.squash, c.uid, st.Uid, err, c.owner)
 		}
 	}
+	want := exportsOf("0198f0aa-1111-7222-8333-444455558888", rule("w", "127.0.0.5", rw))
+	want.Anonuid, want.Anongid = new(uint32(1001)), new(uint32(1002))
+	mustApply(t, e, s, want, false)
+	client.mustWrite(s+"/anonymous", "x")
+	var st syscall.Stat_t
+	if err := syscall.Stat(s+"/anonymous", &st); err != nil || st.Uid != 1001 || st.Gid != 1002 {
+		t.Errorf("the anonymous user 1001:1002 made a file of %d:%d, %v", st.Uid, st.Gid, err)
+	}
 	mustRemove(t, e, s)
 }
 

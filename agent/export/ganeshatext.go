@@ -28,10 +28,6 @@ const (
 	ganeshaBits = 0x1 | ganeshaRootSquash | ganeshaAllSquash | ganeshaRead | ganeshaWrite | ganeshaPrivileged
 )
 
-// ganeshaNobody is the UID and GID of squashed users. Not every file system accepts Ganesha's default,
-// -2.
-const ganeshaNobody = 65534
-
 // ganeshaClient is one client entry of an export, both as configured and as Ganesha reports it.
 type ganeshaClient struct {
 	Prefix   netip.Prefix
@@ -70,7 +66,7 @@ func ganeshaClients(export Export, anyPort bool) []ganeshaClient {
 		case SquashNone:
 		}
 		for _, p := range halves(c.Prefix) {
-			out = append(out, ganeshaClient{Prefix: p, Bits: bits, UID: ganeshaNobody, GID: ganeshaNobody})
+			out = append(out, ganeshaClient{Prefix: p, Bits: bits, UID: export.anonymous().UID, GID: export.anonymous().GID})
 		}
 	}
 	return out

@@ -53,6 +53,7 @@ func RefusedRules(want *tarnv1.Exports) []*tarnv1.RuleError {
 
 func (v Volume) plan(want *tarnv1.Exports) (Export, error) {
 	export, _, err := plan(v.Path, &tarnv1.Exports{Rules: want.GetRules(), Squash: want.GetSquash(), Fsid: v.ID, Path: v.Path}, false, ganeshaPrefix)
+	export.Anonymous = anonymousOf(want)
 	if err = errors.Join(err, checkConfigPath(v.Dir), checkConfigPath(v.Log), checkFSID(v.ID)); err != nil {
 		return export, err
 	}

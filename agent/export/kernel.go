@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,6 +31,8 @@ type KernelConfig struct {
 	Host string
 	// Dir holds a file per export, which the server reads at boot. Default /etc/exports.d.
 	Dir string
+	// File is the main table of exports, which tarn only reads. Default /etc/exports.
+	File string
 	// Permits holds a link for each export that is in force. It must be empty after a boot. Default
 	// /run/tarn-exports.
 	Permits string
@@ -45,10 +48,14 @@ type KernelConfig struct {
 	// AnyPort admits clients from source ports of 1024 and above. Any unprivileged program on such a
 	// client can then claim to be any user.
 	AnyPort bool
+	// Logger may be nil.
+	Logger *slog.Logger
 }
 
 func (c KernelConfig) defaults() KernelConfig {
 	c.Dir = cmp.Or(c.Dir, "/etc/exports.d")
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.File = cmp.Or(c.File, "/etc/exports")
 	c.Permits = cmp.Or(c.Permits, "/run/tarn-exports")
 	c.Etab = cmp.Or(c.Etab, "/var/lib/nfs/etab")
 	c.Proc = cmp.Or(c.Proc, "/proc/fs/nfsd")
@@ -275,14 +282,10 @@ func (k *Kernel) verify(table etab, mountpoint string, entries []kernelEntry) er
 	return nil
 }
 
-// KernelObstacle returns an error if an export that tarn did not create would keep the kernel's server
-// from enforcing a share's rules at mountpoint. If own is true, exports of the mountpoint itself are
-// ignored.
-func KernelObstacle(config KernelConfig, mountpoint string, own bool) error {
+// KernelObstacle returns an error if an export with crossmnt would keep the kernel's server from enforcing a share's
+// rules at mountpoint.
+func KernelObstacle(config KernelConfig, mountpoint string) error {
 	table, _ := (&Kernel{config: config.defaults()}).etab() // Apply reports an unreadable etab
-	if len(table.at(mountpoint)) > 0 && !own {
-		return fmt.Errorf("%s is exported: take it out of /etc/exports, then run `exportfs -ra`", mountpoint)
-	}
 	return table.checkCrossmnt(mountpoint)
 }
 

@@ -288,19 +288,3 @@ func (k *Kernel) lastFlush() (at time.Time, known bool) {
 	seconds, err := strconv.ParseInt(strings.TrimSpace(string(data)), 10, 64)
 	return time.Unix(seconds, 0), err == nil
 }
-
-// Run keeps mounted snapshots reachable, and the clients of removed exports from waiting for those of others, until
-// ctx ends. The kernel's server needs no other supervision.
-func (k *Kernel) Run(ctx context.Context) error {
-	for ticker := time.Tick(refusalPoll); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker:
-			k.forgetRefusedSnapshots(ctx)
-			k.mu.Lock()
-			k.answerOpenQuestions()
-			k.mu.Unlock()
-		}
-	}
-}

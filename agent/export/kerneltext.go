@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/google/uuid"
 
+	"tarn/internal/extraspec"
 	"tarn/internal/mounts"
 )
 
@@ -28,7 +30,13 @@ func (e kernelEntry) inForce(options []string) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(options, func(o string) bool { return slices.Contains(e.deny, o) })
+	return !slices.ContainsFunc(options, func(o string) bool { return slices.Contains(e.deny, o) || e.isOtherIdentity(o) })
+}
+
+// isOtherIdentity reports whether an active option chooses an anonymous user or group that the entry does not ask for.
+func (e kernelEntry) isOtherIdentity(option string) bool {
+	name, id, _ := strings.Cut(option, "=")
+	return (name == "anonuid" || name == "anongid") && id != strconv.Itoa(extraspec.Nobody) && !slices.Contains(e.want, option)
 }
 
 // maxKernelEntries limits the number of entries into which overlapping networks are split.
@@ -61,6 +69,9 @@ func kernelEntries(export Export, anyPort bool, permit string) ([]kernelEntry, e
 		choose(anyPort, "insecure", "secure")
 		choose(export.Squash == SquashNone, "no_root_squash", "root_squash")
 		choose(export.Squash == SquashAll, "all_squash", "no_all_squash")
+		if export.Anonymous != nil { // exportfs keeps them as signed numbers
+			e.want = append(e.want, fmt.Sprint("anonuid=", int32(export.Anonymous.UID)), fmt.Sprint("anongid=", int32(export.Anonymous.GID)))
+		}
 		e.options = strings.Join(append(slices.Clone(e.want), "sec=sys"), ",")
 		entries = append(entries, e)
 	}

@@ -19,6 +19,7 @@ import (
 
 // nfsdRig has a server and its clients in one namespace. Scripts run there, in dir.
 type nfsdRig struct {
+	anonymous *uint32 // the user and group of the next exports
 	*Nfsd
 	t     *testing.T
 	dir   string
@@ -60,7 +61,7 @@ func (r *nfsdRig) run() {
 func (r *nfsdRig) allow(name, to string, squash tarnv1.Squash, readOnly bool) {
 	r.t.Helper()
 	_, _, err := r.Apply(r.t.Context(), r.dir+"/"+name, &tarnv1.Exports{
-		Path: "/" + name, Fsid: uuid.NewSHA1(uuid.Nil, []byte(name)).String(), Squash: squash,
+		Path: "/" + name, Fsid: uuid.NewSHA1(uuid.Nil, []byte(name)).String(), Squash: squash, Anonuid: r.anonymous, Anongid: r.anonymous,
 		Rules: []*tarnv1.ExportRule{{AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW}},
 	}, readOnly)
 	r.must(err)
@@ -93,6 +94,10 @@ func TestKernelNFSInANamespace(t *testing.T) {
 
 	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_ROOT, true)
 	r.sh("touch v3/g 2>&1 | grep Read-only; touch v4/g 2>&1 | grep Read-only")
+	r.anonymous = new(uint32(1001))
+	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_ALL, false)
+	r.sh("touch v3/anonymous; [ $(stat -c %u:%g a/anonymous) = 1001:1001 ]")
+	r.anonymous = nil
 	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
 	r.allow("b", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
 	r.sh("touch v4/g; [ $(stat -c %u a/g) = 0 ]")

@@ -12,10 +12,11 @@ import (
 	"strings"
 	"time"
 
-	"tarn/internal/mounts"
-
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"tarn/internal/extraspec"
+	"tarn/internal/mounts"
 )
 
 // The kernel makes upcalls through these caches to learn a client's access; see nfsd(7). An answer
@@ -215,13 +216,13 @@ func (n *Nfsd) snapshotOf(e Export, fsid string) string {
 }
 
 func (n *Nfsd) optionsOf(client, path string) string {
-	const format = "%d 65534 65534 0 secinfo 1 1 %[1]d" // anonymous UID and GID; AUTH_SYS only
+	const format = "%d %d %d 0 secinfo 1 1 %[1]d" // anonymous UID and GID, as signed numbers; AUTH_SYS only
 	options := optionNoSubtree
 	if n.config.AnyPort {
 		options |= optionAnyPort
 	}
 	if path == n.where.root() {
-		return fmt.Sprintf(format, options|optionReadOnly|optionSquashRoot|optionFSID|optionV4Root)
+		return fmt.Sprintf(format, options|optionReadOnly|optionSquashRoot|optionFSID|optionV4Root, extraspec.Nobody, extraspec.Nobody)
 	}
 	for _, e := range n.reachedBy(client) {
 		fsid, share := fsidHex(e), n.where.root()+e.Name
@@ -237,7 +238,7 @@ func (n *Nfsd) optionsOf(client, path string) string {
 		if e.ReadOnly {
 			options |= optionReadOnly
 		}
-		return fmt.Sprintf(format, options) + ` uuid \x` + fsid
+		return fmt.Sprintf(format, options, int32(e.anonymous().UID), int32(e.anonymous().GID)) + ` uuid \x` + fsid
 	}
 	return ""
 }

@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"tarn/internal/durable"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -32,6 +33,8 @@ type Export struct {
 	// Squash selects the client users that are mapped to the anonymous user.
 	Squash  Squash   `json:"squash"`
 	Clients []Client `json:"clients"`
+	// Anonymous is nil for the user and the group 65534.
+	Anonymous *Identity `json:"anonymous,omitempty"`
 	// ID is NFS-Ganesha's Export_Id, or 0 with the other servers.
 	ID uint16 `json:"id,omitempty"`
 	// Source is the source of the mount at the time of the export; for ZFS, the dataset's name. It is
@@ -53,6 +56,24 @@ type Export struct {
 }
 
 func (e Export) path() string { return cmp.Or(e.Name, e.Mountpoint) }
+
+// Identity is a user and a group.
+type Identity struct {
+	UID uint32 `json:"uid"`
+	GID uint32 `json:"gid"`
+}
+
+// anonymous returns the identity of squashed users. Not every file system accepts NFS-Ganesha's default, -2.
+func (e Export) anonymous() Identity {
+	return *cmp.Or(e.Anonymous, &Identity{extraspec.Nobody, extraspec.Nobody})
+}
+
+func anonymousOf(want *tarnv1.Exports) *Identity {
+	if want == nil || want.Anonuid == nil || want.Anongid == nil {
+		return nil
+	}
+	return &Identity{want.GetAnonuid(), want.GetAnongid()}
+}
 
 var namePattern = regexp.MustCompile(`^(/\w[\w.-]{0,63})?$`)
 
@@ -99,6 +120,7 @@ func plan(mountpoint string, want *tarnv1.Exports, readOnly bool, accepts func(n
 	return Export{
 		Mountpoint: mountpoint, Revision: want.GetRevision(), FSID: want.GetFsid(), ReadOnly: readOnly,
 		Squash: squash, Clients: clients, Name: want.GetPath(), Member: want.GetMember(), Twice: want.GetService() != nil,
+		Anonymous: anonymousOf(want),
 	}, refused, nil
 }
 

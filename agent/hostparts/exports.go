@@ -46,7 +46,7 @@ func OpenExports(cfg conf.Config, serving func(string, bool) bool, log *slog.Log
 // openServerAt creates an NFS server of the configured kind for one endpoint.
 func openServerAt(p endpoint.Place, cfg conf.Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e, host := cfg.Export, p.Address.String()
-	table := filepath.Join(p.Dir, "exports-"+e.Server+".json")
+	table := TableOf(p.Dir, e.Server)
 	listen := netip.AddrPortFrom(netip.PrefixFrom(p.Address, 0).Masked().Addr(), 2049)
 	switch e.Server {
 	case conf.ExportEmbedded:
@@ -72,7 +72,7 @@ func openServerAt(p endpoint.Place, cfg conf.Config, serving func(string, bool) 
 // table file, so that it cannot mistake the exports of another kind for its own.
 func openServer(cfg conf.Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e := cfg.Export
-	table := filepath.Join(cfg.DataDir, "exports-"+e.Server+".json")
+	table := TableOf(cfg.DataDir, e.Server)
 	switch e.Server {
 	case conf.ExportNone:
 		return export.NewDirectory(export.DirectoryConfig{File: filepath.Join(cfg.DataDir, "exports.json"), Host: cfg.ExportHost})
@@ -82,7 +82,7 @@ func openServer(cfg conf.Config, serving func(string, bool) bool, log *slog.Logg
 			Serving: serving, AnyPort: e.AnyPort, Logger: log,
 		})
 	case conf.ExportKernel:
-		return export.NewKernel(export.KernelConfig{Table: table, Host: cfg.ExportHost, Dir: e.ExportsDir, AnyPort: e.AnyPort})
+		return export.NewKernel(export.KernelConfig{Table: table, Host: cfg.ExportHost, Dir: e.ExportsDir, AnyPort: e.AnyPort, Logger: log})
 	case conf.ExportGanesha:
 		c := export.GaneshaConfig{Table: table, Host: cfg.ExportHost, AnyPort: e.AnyPort, Exports: e.ExportsDir, Bus: e.Bus, Mounts: cfg.Storage == conf.StorageZFS, Logger: log}
 		if e.Listen != "" {
@@ -97,6 +97,9 @@ func openServer(cfg conf.Config, serving func(string, bool) bool, log *slog.Logg
 	return nil, fmt.Errorf("this build has no export server %q", e.Server)
 }
 
+// TableOf returns the file in dir in which one kind of server records its exports.
+func TableOf(dir, server string) string { return filepath.Join(dir, "exports-"+server+".json") }
+
 // CheckExports returns an error if the kernel's NFS server could not serve the replicas of some pool.
 func CheckExports(cfg conf.Config) error {
 	for _, p := range cfg.Pools {
@@ -104,9 +107,23 @@ func CheckExports(cfg conf.Config) error {
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
 			return fmt.Errorf("NFSv4 clients cannot pass through %s: chmod 755 %[1]s", dir)
 		}
-		if err := export.KernelObstacle(export.KernelConfig{}, dir+"/REPLICA", true); err != nil {
+		if err := export.KernelObstacle(export.KernelConfig{}, dir+"/REPLICA"); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// KernelConfig says where the kernel's NFS server has its exports, whichever server tarn uses.
+func KernelConfig(cfg conf.Config) export.KernelConfig {
+	if cfg.Export.Server != conf.ExportKernel {
+		return export.KernelConfig{}
+	}
+	return export.KernelConfig{Dir: cfg.Export.ExportsDir}
+}
+
+// HasPaths reports whether the host's datasets are in the kernel's table of mounts.
+func HasPaths(cfg conf.Config) bool {
+	_, simulated := cfg.Engine.(UserLister)
+	return cfg.Storage == conf.StorageZFS && !simulated
 }

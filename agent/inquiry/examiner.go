@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"tarn/agent/adoption"
 	"tarn/agent/conf"
 	"tarn/agent/divergent"
-	"tarn/agent/export"
 	"tarn/agent/home"
 	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
@@ -22,6 +20,7 @@ import (
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
+	"tarn/agent/tree"
 	"tarn/agent/workers"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -36,6 +35,8 @@ type Examiner struct {
 	PoolOf   func(dataset string) *inventory.Pool
 	// PreviewTree surveys a tree that is no group yet.
 	PreviewTree func(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error)
+	// TreeCandidates returns its future members.
+	TreeCandidates func(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (tree.Candidates, error)
 	// UnboundContainers names the containers that would keep a replica open.
 	UnboundContainers func(ctx context.Context, replicaID string) ([]string, error)
 }
@@ -181,6 +182,9 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = adoption.ForeseeHistory(ctx, e.Storage, q, found)
 	}
+	if err == nil && found.GetObstacle() == "" && !q.GetBackup() && hostparts.HasPaths(e.Host) {
+		err = e.addWays(ctx, q, found)
+	}
 	return found, err
 }
 
@@ -247,9 +251,7 @@ func (e *Examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 	if e.Host.Export.Server != conf.ExportKernel {
 		return nil
 	}
-	at := cmp.Or(found.GetMountpoint(), found.GetPath())
-	switchedOff := slices.Contains(found.GetSwitchedOff(), zfs.PropShareNFS)
-	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, at, switchedOff), hostparts.CheckExports(e.Host))
+	return hostparts.CheckExports(e.Host)
 }
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in

@@ -47,6 +47,8 @@ type Orphans struct {
 	Told     func()                             // called after each sweep of Run, to trigger a report
 	Yield    func(context.Context)              // called before each sweep of Run, to let urgent work go first; optional
 	Leased   func(replica, dataset string) bool // reports whether the dataset may be written; if nil, none may
+	// Binds is replicate.Config.Binds. Optional.
+	Binds func(ctx context.Context, event place.BindEvent, replicaID, dataset string)
 	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
 	Endpoints func(context.Context) (map[string]string, error)
 	Log       *slog.Logger
@@ -210,6 +212,9 @@ func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset, unexport func(con
 	}
 	if err := o.stopUnits(ctx, d.User[naming.MarkReplica].Value); err != nil {
 		return err
+	}
+	if o.Binds != nil {
+		o.Binds(ctx, place.Unbind, d.User[naming.MarkReplica].Value, d.Name)
 	}
 	if tree := inventory.TreeOf(d); tree != "" && o.Places != nil {
 		_ = o.Places.Do(ctx, place.Clear, place.Place{Replica: d.User[naming.MarkReplica].Value, Tree: tree}) // the unmount fails, too

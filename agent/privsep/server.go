@@ -16,6 +16,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/mirror"
+	"tarn/agent/place"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -338,6 +339,9 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease, verbPlaceDo:
 		a, err = s.place(ctx, asked)
 		return a, changesPlace(asked), err
+	case verbBinds:
+		a.Binds, err = s.binds(ctx, asked.Args)
+		return a, len(asked.Args) > 0 && asked.Args[0] != string(place.Routine), err
 	case verbTargetStart, verbTargetStop:
 		return a, true, s.target(ctx, asked)
 	case verbUnbound:

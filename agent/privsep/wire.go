@@ -48,6 +48,8 @@ const (
 	verbPlaceClaim   = "place-claim"   // the same
 	verbPlaceRelease = "place-release" // the same; only the replica counts
 
+	verbBinds = "binds" // args: event, replica
+
 	verbTargetStart = "target-start" // args: replica, name
 	verbTargetStop  = "target-stop"  // the same; only the replica counts
 	verbUnbound     = "unbound"      // args: replica, then mountpoints
@@ -108,7 +110,8 @@ type answer struct {
 	Endpoints []endpoint.Status `json:"endpoints,omitempty"`
 	Features  map[string]string `json:"features,omitempty"`
 	// Report is an encoded tarn.v1.ReplicaReport.
-	Report []byte `json:"report,omitempty"`
+	Report []byte       `json:"report,omitempty"`
+	Binds  []place.Bind `json:"binds,omitempty"`
 	// Obstacle is the reason why a place is not granted.
 	Obstacle place.Refusal `json:"obstacle,omitempty"`
 }

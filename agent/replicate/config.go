@@ -9,6 +9,7 @@ import (
 	"tarn/agent/cadence"
 	"tarn/agent/home"
 	"tarn/agent/inventory"
+	"tarn/agent/place"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -100,6 +101,10 @@ type Config struct {
 	Users func(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error)
 	// Containers lists the containers that have a replica or its members mounted, and are not bound to it. Optional.
 	Containers func(ctx context.Context, replicaID string) ([]string, error)
+	// Binds is told before the replica is unmounted, after it is mounted, and when it has left. Optional.
+	Binds func(ctx context.Context, event place.BindEvent, replicaID, dataset string)
+	// OnlyForeignExport reports whether other programs export a mountpoint, and tarn does not. Optional.
+	OnlyForeignExport func(mountpoint string) bool
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.
 	KeepRecent int
 	AwayBudget time.Duration

@@ -9,6 +9,7 @@ import (
 	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -162,6 +163,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		if err := w.mount(ctx); err != nil {
 			return err
 		}
+		w.tellBinds(ctx, place.Rebind)
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
 		w.s.foundMount = false
 		w.mountSeen()
@@ -248,6 +250,7 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.Role != inventory.RoleReplica
 	force := over && f != nil && f.count >= forceAfter
+	w.tellBinds(ctx, place.Unbind)
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)
 	}

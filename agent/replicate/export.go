@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tarn/agent/inventory"
+	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -32,6 +33,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
 	if a.kind == doExport {
+		w.tellBinds(ctx, place.Rebind) // also after an unmount that was given up
 		if err := w.awaitTreeForExport(ctx); err != nil {
 			return err
 		}
@@ -49,8 +51,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		want = &tarnv1.Exports{}
 	}
 	if w.s.inPlace() && len(want.GetRules()) == 0 && !HasEndpoint(want) {
-		// Even an export without clients keeps the dataset busy, so that its user could not rename or destroy it.
-		if err := w.unexport(ctx, mountpoint, false); err != nil {
+		if err := w.exportToNoClient(ctx, mountpoint); err != nil {
 			return fmt.Errorf("remove export: %w", err)
 		}
 		w.exports.paths, w.exports.ruleErrs, w.s.export = nil, nil, &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
@@ -66,6 +67,15 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	w.exports.paths, w.exports.ruleErrs, w.exports.shown = paths, ruleErrs, lastExport{mountpoint: mountpoint}
 	w.s.export = &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
 	return nil
+}
+
+// exportToNoClient removes tarn's export: even one without clients keeps the dataset busy, so that its user could not
+// rename or destroy it. If the only export is another program's, its clients stay, and it is a problem.
+func (w *Worker) exportToNoClient(ctx context.Context, mountpoint string) error {
+	if w.exports.shown.mountpoint == "" && w.cfg.OnlyForeignExport != nil && w.cfg.OnlyForeignExport(mountpoint) {
+		return nil
+	}
+	return w.unexport(ctx, mountpoint, false)
 }
 
 // clientsWait reports whether this host is expected to serve the same data again, so that the end of an export makes

@@ -163,8 +163,15 @@ func (w *Worker) leftAlone() bool {
 func (w *Worker) finish(ctx context.Context) error {
 	err := w.stopTarget(ctx)
 	if err == nil {
+		w.tellBinds(ctx, place.ForgetBinds)
 		err = w.home().Release(ctx)
 	}
 	w.s.gone = err == nil
 	return err
+}
+
+func (w *Worker) tellBinds(ctx context.Context, event place.BindEvent) {
+	if w.cfg.Binds != nil {
+		w.cfg.Binds(ctx, event, w.cfg.ReplicaID, w.l.dataset())
+	}
 }

@@ -194,6 +194,21 @@ func RemoveExports(ctx context.Context, cfg conf.Config) error {
 	return errors.Join(export.Retire(ctx, cfg.RootDir()), os.RemoveAll(filepath.Join(cfg.RootDir(), conf.EndpointRecords)))
 }
 
+// PlainExports returns the lines for /etc/exports that admit the clients of the datasets which stay writable.
+func (d *Departure) PlainExports(cfg conf.Config) (lines []string, err error) {
+	byPath, err := export.PlainLines(hostparts.TableOf(cfg.RootDir(), cfg.Export.Server), cfg.Export.AnyPort)
+	for _, l := range d.Datasets {
+		if line := byPath[l.Dataset.Mountpoint]; l.Active && line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines, err
+}
+
+// ReturnBinds restores the bind mounts that tarn has removed, and ends their record. It requires root, and a helper that is
+// stopped.
+func ReturnBinds(cfg conf.Config) error { return place.ReturnBinds(cfg.RootDir()) }
+
 // ForgetBackups ends the agent's rights to all sources of backups. It requires root, and a helper that is stopped.
 func ForgetBackups(cfg conf.Config) error { return place.ForgetSources(cfg.RootDir()) }
 

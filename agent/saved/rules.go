@@ -77,7 +77,15 @@ func admitsMore(saved, now *tarnv1.Exports) bool {
 	if saved.GetRevision() >= now.GetRevision() {
 		return false
 	}
-	return saved.GetSquash() != now.GetSquash() || slices.ContainsFunc(saved.GetRules(), func(rule *tarnv1.ExportRule) bool {
+	return !proto.Equal(userMapping(saved), userMapping(now)) || slices.ContainsFunc(saved.GetRules(), func(rule *tarnv1.ExportRule) bool {
 		return !slices.ContainsFunc(now.GetRules(), func(r *tarnv1.ExportRule) bool { return proto.Equal(r, rule) })
 	})
+}
+
+// userMapping returns the fields of e that decide as which users the clients act. e may be nil.
+func userMapping(e *tarnv1.Exports) *tarnv1.Exports {
+	if e == nil {
+		return &tarnv1.Exports{}
+	}
+	return &tarnv1.Exports{Squash: e.GetSquash(), Anonuid: e.Anonuid, Anongid: e.Anongid}
 }

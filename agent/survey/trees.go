@@ -89,12 +89,21 @@ func New(c Config) *Trees {
 
 // Preview surveys a tree that is no group yet. It may be called during Run.
 func (t *Trees) Preview(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error) {
-	in := t.input(root, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
-	in.Backup = q.GetBackup()
-	in.PoolKey = q.GetPoolKey()
+	in := t.previewInput(root, container, q)
 	in.HasFiles = walks{}.hasFiles(ctx, t.storage, in.Base)
 	survey, _, err := t.survey(ctx, in, false)
 	return survey, err
+}
+
+// Candidates returns the future members of such a tree. It may be called during Run.
+func (t *Trees) Candidates(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (tree.Candidates, error) {
+	return tree.Lister{Pool: t.poolOf(root)}.Candidates(ctx, t.previewInput(root, container, q))
+}
+
+func (t *Trees) previewInput(root string, container bool, q *tarnv1.ManageQuestion) tree.Input {
+	in := t.input(root, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container})
+	in.Backup, in.PoolKey = q.GetBackup(), q.GetPoolKey()
+	return in
 }
 
 // lastSurvey says when a tree is to be surveyed again: at due, or as soon as its state differs.
@@ -153,6 +162,7 @@ func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	var uncopied []zfs.Dataset
 	if !in.Backup { // the datasets of a backup stay as they are
 		in.Uncopied, in.HasFiles = func(d zfs.Dataset) { uncopied = append(uncopied, d) }, t.walked.hasFiles(ctx, t.storage, in.Base)
+		in.Exported = t.foreignExports()
 	}
 	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {

@@ -49,6 +49,39 @@ func (l Lister) Survey(ctx context.Context, in Input) (survey *tarnv1.TreeSurvey
 	return survey, unseen, err
 }
 
+// Candidates are the datasets of a tree that is no group yet.
+type Candidates struct {
+	Datasets   []zfs.Dataset
+	Properties map[string]zfs.Properties
+	// Members are those that would join. Waiting would do so without their sharenfs and sharesmb.
+	Members, Waiting []string
+}
+
+// Candidates lists a tree, and finds its future members.
+func (l Lister) Candidates(ctx context.Context, in Input) (c Candidates, err error) {
+	seen, err := l.list(ctx, in.Root)
+	if err != nil {
+		return c, err
+	}
+	if c.Properties, err = l.Pool.Exports(ctx, in.Root); err != nil {
+		return c, err
+	}
+	if c.Datasets = seen.Tree(in.Root); !in.Tree.GetContainer() {
+		c.Members = []string{in.Root}
+	}
+	joins := map[string]bool{}
+	in.Datasets, in.Properties = c.Datasets, c.Properties
+	in.Joins = func(d zfs.Dataset) { joins[d.Name], c.Members = true, append(c.Members, d.Name) }
+	Survey(in)
+	in.Properties, in.Joins = nil, func(d zfs.Dataset) {
+		if !joins[d.Name] {
+			c.Waiting = append(c.Waiting, d.Name)
+		}
+	}
+	Survey(in)
+	return c, nil
+}
+
 func (l Lister) list(ctx context.Context, root string) (*inventory.View, error) {
 	if l.MaxAge > 0 {
 		return l.Pool.Datasets(ctx, l.MaxAge, root)

@@ -23,8 +23,8 @@ const (
 	// maxFound and maxObstacles limit the lists of one survey.
 	maxFound     = 200
 	maxObstacles = 50
-	// longestObstacle is the control plane's limit.
-	longestObstacle = 2000
+	// LongestObstacle is the control plane's limit.
+	LongestObstacle = 2000
 	// longestName leaves room for the names of tarn's snapshots and bookmarks, within the 255 bytes of ZFS.
 	longestName = 185
 	// maxContainers limits the containers whose mountpoints and properties are copied.
@@ -56,6 +56,10 @@ type Input struct {
 	Members map[string]Member
 	// Assigned reports whether a replica of any share is assigned to this host.
 	Assigned func(replicaID string) bool
+	// Exported returns an export that would end if a dataset became a member, or nil. It may be nil.
+	Exported func(zfs.Dataset) *tarnv1.ForeignExport
+	// Joins is called for each dataset that is to become a member. It may be nil.
+	Joins func(zfs.Dataset)
 	// HasFiles reports whether a container has files, or may have. It may be nil.
 	HasFiles func(zfs.Dataset) bool
 	// Uncopied is called for each excluded dataset and each volume. It may be nil.
@@ -232,12 +236,18 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 		s.out.FitsBackup = s.out.GetFitsBackup() || why != ""
 		s.out.PoolKey = s.out.GetPoolKey() || d.InheritsPoolKey() && !d.Volume
 	}
+	if why == "" && s.Exported != nil {
+		why, remedy = exportedObstacle(s.Exported(d))
+	}
 	if d.Volume {
 		s.Uncopied(d)
 	}
 	if why != "" {
 		s.block(d.Name, why, remedy)
 		return
+	}
+	if s.Joins != nil {
+		s.Joins(d)
 	}
 	if s.out.FoundCount++; len(s.out.GetFound()) < maxFound {
 		if s.Backup {
@@ -294,13 +304,23 @@ func (s *surveyor) obstacleToMoving(d zfs.Dataset) (why, remedy string) {
 	case d.ReadOnly && !returns:
 		return "is read-only, and tarn would make it writable", "`zfs set readonly=off " + word + "`"
 	case len(s.exports(d.Name)) > 0:
-		return "is exported by ZFS, which tarn would switch off", "`zfs set " + s.exports(d.Name)[0] + "=off " + word + "`, and let its clients in with `tarn access allow`"
+		return "is exported by ZFS, which tarn would switch off", "`zfs set " + s.exports(d.Name)[0] + "=off " + word + "`" + laterAccess
 	case len(d.Mountpoint) > 1024 || d.Mountpoint != path.Clean(d.Mountpoint) || strings.ContainsFunc(d.Mountpoint, unicode.IsControl):
 		return "has a mountpoint that is very long, has a control character, or is not written in its shortest form", "`zfs set mountpoint=PATH " + word + "`"
 	case s.isSystem(d):
 		return "is mounted at " + d.Mountpoint + ", a path of the operating system", "if it has a program's data below /var or /opt, `zfs set " + naming.Exclude + "=off " + word + "`"
 	}
 	return "", ""
+}
+
+// laterAccess follows the step that ends the export of a new dataset.
+const laterAccess = ", and let its clients in with `tarn access allow`; as a member it also gets the access rules of its group"
+
+func exportedObstacle(e *tarnv1.ForeignExport) (why, remedy string) {
+	if e == nil {
+		return "", ""
+	}
+	return "has an export that tarn would end, since " + display.Export(e), display.WholeExportRemedy(e) + laterAccess
 }
 
 // exports returns the properties by which ZFS would go on exporting a dataset. The export of a root that is a member
@@ -347,6 +367,6 @@ func (s *surveyor) block(dataset, why, remedy string) {
 
 func (s *surveyor) say(obstacle string) {
 	if len(s.out.GetObstacles()) < maxObstacles {
-		s.out.Obstacles = append(s.out.Obstacles, strings.ToValidUTF8(obstacle[:min(len(obstacle), longestObstacle)], ""))
+		s.out.Obstacles = append(s.out.Obstacles, strings.ToValidUTF8(obstacle[:min(len(obstacle), LongestObstacle)], ""))
 	}
 }

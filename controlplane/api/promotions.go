@@ -40,6 +40,9 @@ func (s *replicas) PreviewPromotion(ctx context.Context, req *tarnv1.GetRequest)
 			out.Consent.LostGuids = append(out.Consent.LostGuids, lost.GetGuid())
 		}
 	}
+	if who.IsOperator() {
+		out.MissingBinds = s.missingBinds(v, share, target)
+	}
 	out.Obstacle = s.promotionObstacle(v, who, share, target, &tarnv1.PromoteReplicaRequest{})
 	out.ForcedObstacle = cmp.Or(forecast.Obstacle, s.promotionObstacle(v, who, share, target, &tarnv1.PromoteReplicaRequest{Force: true, Consent: out.GetConsent()}))
 	return out, nil

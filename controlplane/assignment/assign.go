@@ -273,6 +273,10 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	if f.share.GetIsSoftDeleted() || f.share.GetTree().GetContainer() || e.ShareServer != nil && !f.knowsShareServers(r) {
 		return e
 	}
+	if extraspec.HasAnonymous(f.share.GetExtraSpecs()) {
+		uid, gid := extraspec.Anonymous(f.share.GetExtraSpecs())
+		e.Anonuid, e.Anongid = &uid, &gid
+	}
 	readOnly := false
 	switch role {
 	case tarnv1.Role_ROLE_ACTIVE:
@@ -284,6 +288,9 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 		readOnly = true
 	default:
 		return e
+	}
+	if h, _ := f.host(r.GetHostId()); e.Anonuid != nil && !raftfsm.MapsAnonymous(h) {
+		return e // its clients would act as another user
 	}
 	for _, rule := range f.rules {
 		if rule.GetDenied() {

@@ -5,6 +5,7 @@ import (
 	"path"
 	"slices"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -114,6 +115,9 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 
 // groupRules returns the access rules of a member's group, except for the clients that its own rules name.
 func groupRules(view *raftfsm.View, member *tarnv1.Share, own []*tarnv1.AccessRule) []*tarnv1.AccessRule {
+	if !extraspec.InheritsRules(member.GetExtraSpecs()) {
+		return nil
+	}
 	return slices.DeleteFunc(slices.Collect(view.AccessRulesOfShare(member.GetGroupId())), func(rule *tarnv1.AccessRule) bool {
 		return slices.ContainsFunc(own, func(o *tarnv1.AccessRule) bool { return !o.GetDenied() && o.GetAccessTo() == rule.GetAccessTo() })
 	})

@@ -124,7 +124,7 @@ func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 		c.optionalRoot("copy", w.GetCopy(), true)
 		c.replication(&tarnv1.ReplicateDatasetRequest{
 			Dataset: m.GetDataset(), Recursive: m.GetTree() != nil, ToHost: w.GetToHost(), Allow: w.GetAllow(), Into: w.GetInto(),
-			Keep: w.GetKeep(), KeepCopy: w.GetKeepCopy(),
+			Keep: w.GetKeep(), KeepCopy: w.GetKeepCopy(), Access: w.GetAccess(),
 		})
 	}
 }

@@ -1,8 +1,13 @@
 package gate
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -93,17 +98,77 @@ func (c *checker) replication(m *tarnv1.ReplicateDatasetRequest) {
 	if c.patterns("exclude", m.GetExclude()); len(m.GetExclude()) > 0 && !m.GetRecursive() {
 		c.fail("exclude", "needs recursive")
 	}
-	if m.GetBackup() && (len(m.GetAllow()) > 0 || m.GetOwnPaths()) {
-		c.fail("backup", "excludes allow and own_paths: a backup has no clients, and its copy is not mounted")
+	if m.GetBackup() && (len(m.GetAllow())+len(m.GetAccess()) > 0 || m.GetOwnPaths()) {
+		c.fail("backup", "excludes allow, access and own_paths: a backup has no clients, and its copy is not mounted")
 	}
 	c.maxWait(m.GetMaxWait())
 	c.keep(m.GetKeep())
 	if _, err := KeepOf(m.GetKeepCopy()); err != nil {
 		c.fail("keep_copy", "%s", ruleOf(err))
 	}
-	for _, to := range m.GetAllow() {
+	c.clients("allow", m.GetAllow())
+	c.clientAccess(m)
+}
+
+func (c *checker) clients(field string, list []string) {
+	for _, to := range list {
 		if _, ok := CanonicalClient(to); !ok {
-			c.fail("allow", "has an entry that is neither a client's address nor a prefix such as 192.0.2.0/24")
+			c.fail(field, "has an entry that is neither a client's address nor a prefix such as 192.0.2.0/24")
 		}
 	}
+}
+
+// clientAccess checks ReplicateDatasetRequest.access.
+func (c *checker) clientAccess(m *tarnv1.ReplicateDatasetRequest) {
+	writers, readers, none := map[string][]string{"": m.GetAllow()}, map[string][]string{}, map[string]bool{}
+	for i, a := range m.GetAccess() {
+		at, name := fmt.Sprintf("access[%d].", i), a.GetDataset()
+		if name != "" && name != m.GetDataset() && (!m.GetRecursive() || !strings.HasPrefix(name, m.GetDataset()+"/")) {
+			c.fail(at+"dataset", "%s is not among the datasets that are replicated", name)
+		}
+		c.clients(at+"allow", a.GetAllow())
+		c.clients(at+"allow_ro", a.GetAllowRo())
+		c.mapping(at, a)
+		if !m.GetRecursive() {
+			name = ""
+		}
+		writers[name], readers[name] = slices.Concat(writers[name], a.GetAllow()), slices.Concat(readers[name], a.GetAllowRo())
+		none[name] = none[name] || a.GetNoClients()
+	}
+	has := func(name string) bool { return len(writers[name])+len(readers[name]) > 0 }
+	for _, name := range slices.Sorted(maps.Keys(writers)) {
+		if both := commonClient(writers[name], readers[name]); both != "" {
+			c.fail("access", "%s cannot both write and only read", both)
+		} else if none[name] && has(name) {
+			c.fail("access", "%s cannot both have clients and have none", cmp.Or(name, m.GetDataset()))
+		}
+	}
+	if top := m.GetDataset(); has("") && (has(top) || none[top]) {
+		c.fail("access", "the top dataset has its own clients, so name a dataset for each of the others, too")
+	}
+}
+
+func (c *checker) mapping(at string, a *tarnv1.ClientAccess) {
+	for _, f := range [][3]string{
+		{"squash", extraspec.SquashKey, a.GetSquash()}, {"anonuid", extraspec.AnonUIDKey, a.GetAnonuid()}, {"anongid", extraspec.AnonGIDKey, a.GetAnongid()},
+	} {
+		if err := extraspec.Check(f[1], f[2]); f[2] != "" && err != nil {
+			c.fail(at+f[0], "%s", err)
+		}
+	}
+}
+
+// commonClient returns a client that is in both lists, or "".
+func commonClient(a, b []string) string {
+	first := map[string]bool{}
+	for _, text := range a {
+		client, _ := CanonicalClient(text)
+		first[client] = true
+	}
+	for _, text := range b {
+		if client, ok := CanonicalClient(text); ok && first[client] {
+			return client
+		}
+	}
+	return ""
 }

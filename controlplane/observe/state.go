@@ -72,6 +72,7 @@ type HostSeen struct {
 	FenceTrouble        string
 	FenceFailure        *tarnv1.FenceFailure
 	ClosedNFSAddresses  []string
+	Ways                []*tarnv1.ReplicaWays
 	AssignmentsRevision uint64
 	Pools               map[string]*tarnv1.PoolReport
 	// LostPools has, for each pool that is gone or suspended, when that was first reported.
@@ -242,7 +243,7 @@ func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostS
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
 		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(), FenceFailure: req.GetFenceFailure(),
 		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(), HeldOrders: req.GetHeldOrders(), OverdueBackup: req.GetOverdueBackup(),
-		SystemDisk: req.GetSystemDisk(), ClosedNFSAddresses: req.GetClosedNfsAddresses(),
+		SystemDisk: req.GetSystemDisk(), ClosedNFSAddresses: req.GetClosedNfsAddresses(), Ways: req.GetWays(),
 	}
 	if req.GetOrphansKnown() {
 		h.Orphaned, h.Unknown, h.OrphansTold = req.GetOrphanedCopies(), req.GetUnknownReplicas(), true

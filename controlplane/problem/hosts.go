@@ -31,6 +31,7 @@ func (t *tally) checkMachines() {
 	t.checkNodesUpkeep()
 	for h := range t.View.Hosts() {
 		t.checkHost(h)
+		t.checkWays(h)
 	}
 	t.checkNFSPorts()
 }

@@ -59,6 +59,9 @@ func (r *Request) matchedSpecs() []spec {
 			specs = append(specs, spec{key: key, capability: key, want: "<is> true"})
 		}
 	}
+	if extraspec.HasAnonymous(r.ExtraSpecs) {
+		specs = append(specs, spec{key: extraspec.AnonUIDKey, capability: extraspec.AnonUIDKey, want: "<is> true"})
+	}
 	protocol := false
 	for key, want := range r.ExtraSpecs {
 		capability := matchedKey(key)
@@ -269,6 +272,9 @@ func (s *search) backupRefusal(caps *capabilitySet) string {
 func specReason(sp spec, have string, known bool) string {
 	if sp.key == extraspec.PoolEncryptionKey {
 		return needsPoolKey
+	}
+	if sp.key == extraspec.AnonUIDKey {
+		return "its agent cannot choose the anonymous user yet (tarn:anonuid, tarn:anongid): upgrade tarn there"
 	}
 	if !known {
 		return fmt.Sprintf("the share type asks for %s = %q, the pool does not advertise it", sp.key, sp.want)

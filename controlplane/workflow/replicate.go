@@ -3,6 +3,7 @@ package workflow
 import (
 	"cmp"
 	"context"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -72,6 +73,8 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 		}
 	case req.GetDryRun() && lacksHistory(share):
 		r.req.Keep = r.policy(share.GetExtraSpecs())
+	case req.GetDryRun() && share.GetHasReplicas():
+		err = r.checkNamedMembers(ctx, share)
 	case !req.GetDryRun() && status != tarnv1.Status_STATUS_CREATING && status != tarnv1.Status_STATUS_MANAGE_STARTING && status != tarnv1.Status_STATUS_MANAGE_ERROR:
 		err = r.complete(ctx, out)
 	}
@@ -197,8 +200,8 @@ func (r *replication) resume(s *tarnv1.Share) {
 		asPlanned := cmp.Or(r.req.GetKeepCopy(), w.GetKeepCopy()) == w.GetKeepCopy() && policy == w.GetKeep() && cmp.Or(r.req.GetKeep(), policy) == policy
 		r.req.PruneEarlier = w.GetPruneEarlier() && asPlanned
 	}
-	if len(r.req.GetAllow()) == 0 {
-		r.req.Allow = w.GetAllow()
+	if len(r.req.GetAllow())+len(r.req.GetAccess()) == 0 {
+		r.req.Allow, r.req.Access = w.GetAllow(), w.GetAccess()
 	}
 	r.req.KeepCopy, r.req.NoHistory = cmp.Or(r.req.GetKeepCopy(), w.GetKeepCopy()), r.req.GetNoHistory() || w.GetNoHistory()
 }
@@ -225,6 +228,9 @@ func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*t
 		ToHost: r.target(), Allow: r.req.GetAllow(), Copy: r.req.GetCopy(), Into: r.req.GetInto(),
 		Keep: plan.GetKeep(), KeepCopy: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(), PruneEarlier: r.req.GetPruneEarlier(),
 	}
+	if len(r.req.GetAccess()) > 0 { // an older node would give the clients of allow all datasets
+		req.WantedCopy.Allow, req.WantedCopy.Access = nil, accessOf(r.req).entries()
+	}
 	share, err := r.api.Shares.ManageShare(ctx, req)
 	if violates(err, "") { // an older node takes the policy only after the adoption
 		req.ExtraSpecs, req.PruneEarlier, req.WantedCopy = nil, false, nil
@@ -245,13 +251,8 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 			return err
 		}
 	}
-	for _, to := range r.req.GetAllow() {
-		rule, err := r.api.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: id, AccessType: "ip", AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW})
-		if err == nil {
-			out.AccessRules = append(out.AccessRules, rule)
-		} else if connect.CodeOf(err) != connect.CodeAlreadyExists {
-			return err
-		}
+	if err := r.grantAccess(ctx, out); err != nil {
+		return after("the dataset is a share, and not all its clients have access yet", err)
 	}
 	create := &tarnv1.CreateReplicaRequest{
 		ShareId: id, FromDataset: r.copyDataset(), Dataset: r.req.GetInto(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(),
@@ -266,9 +267,10 @@ func (r *replication) policy(specs map[string]string) string {
 	return cmp.Or(r.req.GetKeep(), specs[extraspec.KeepKey], defaultKeep)
 }
 
-// historySpecs returns the extra specs with which a new share of such a type keeps its history from the start.
-func (r *replication) historySpecs(ofType map[string]string) map[string]string {
+// ownSpecs returns the extra specs with which a new share of such a type has its history and its access from the start.
+func (r *replication) ownSpecs(ofType map[string]string) map[string]string {
 	specs := r.revertSpecs()
+	maps.Copy(specs, accessOf(r.req).groupSpecs())
 	if r.req.GetOneInstant() {
 		specs[extraspec.OneInstantKey] = "true"
 	}

@@ -86,7 +86,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 		return nil, refused(cause.Conflict, "--backup and the spec %s of share type %s do not agree", extraspec.BackupKey, t.GetName()).next("name a type that fits with --type")
 	}
 	counted := r.policy(t.GetExtraSpecs())
-	r.specs = r.historySpecs(t.GetExtraSpecs())
+	r.specs = r.ownSpecs(t.GetExtraSpecs())
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
 	if r.to.GetOffsite() {
 		ask.KeepCopy = cmp.Or(ask.KeepCopy, extraspec.OffsiteKeep)
@@ -129,7 +129,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 		t = &tarnv1.ShareType{ExtraSpecs: typeSpecs(plan.GetShareType())}
 	}
 	plan.NoQuota = strings.EqualFold(t.GetExtraSpecs()[extraspec.QuotaKey], "none")
-	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.historySpecs(t.GetExtraSpecs())
+	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.ownSpecs(t.GetExtraSpecs())
 	plan.OneInstant = r.req.GetOneInstant() || extraspec.OneInstant(t.GetExtraSpecs())
 	plan.SnapshotsOneByOne = plan.GetOneInstant() && SnapshotsOneByOne(r.from)
 	if plan.GetKeep() != counted { // the other type has another policy
@@ -146,7 +146,10 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	err = r.placeCopy(ctx, ask, plan)
 	copied := plan.GetPreview().GetCopy()
 	r.req.PruneEarlier = copied != nil && copied.ExpiringSnapshots != nil
-	return plan, err
+	if err != nil {
+		return nil, err
+	}
+	return plan, r.planAccess(plan, t.GetExtraSpecs()) // last, so that no export is ended for a request that fails anyway
 }
 
 // findInto makes the dataset that --into names the existing copy, if it has snapshots. Errors are left to the plan.
@@ -204,7 +207,7 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 	}
 	plan.UnencryptedBelow = p.GetCopy().GetUnencryptedBelow()
 	if p.GetCopy().GetContainer() { // the members' copies may exist
-		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount()}
+		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount(), Ways: p.GetCopy().GetWays()}
 	}
 	return err
 }
@@ -268,7 +271,7 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 	case found.GetFitsBackup():
 		return refused(cause.Unsupported, "%s: as it is, the dataset can only become a backup, which is never promoted, reverted or served: %s", r.from.GetName(), found.GetObstacle()).
 			next("repeat the command with --backup; or remove that obstacle, for a share that moves")
-	case found.GetObstacle() != "":
+	case found.GetObstacle() != "" && !found.GetOnlyExports():
 		return refused(cause.Unsupported, "%s: %s", r.from.GetName(), found.GetObstacle()).err
 	case p.GetCopy().GetTakenByShareId() != "":
 		return refused(cause.InUse, "%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("--into DATASET gives the new copy another name")
@@ -276,8 +279,6 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", r.otherPlace())
 	case p.GetCopy().GetObstacle() != "":
 		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
-	case len(r.req.GetAllow()) == 0 && slices.Contains(found.GetSwitchedOff(), "sharenfs"):
-		return refuse(connect.CodeInvalidArgument, "%s has NFS clients by sharenfs, which is switched off", r.req.GetDataset()).next("name them with --allow PREFIX")
 	}
 	return nil
 }

@@ -23,11 +23,14 @@ const tarnScope = "tarn:"
 const (
 	AddressKey        = "tarn:address"
 	AddressPoolKey    = "tarn:address_pool"
+	AnonGIDKey        = "tarn:anongid"
+	AnonUIDKey        = "tarn:anonuid" // also the capability of hosts that support it and AnonGIDKey
 	AutoFailoverKey   = "tarn:auto_failover"
 	BackupKey         = "tarn:backup"     // also the capability of hosts that can keep backups
 	EncryptionKey     = "tarn:encryption" // also the capability of pools that support encrypted shares
 	FsidOnLossKey     = "tarn:fsid_on_loss"
 	GroupKey          = "tarn:group"
+	InheritRulesKey   = "tarn:inherit_access"
 	KeepKey           = "tarn:keep"
 	LockGraceKey      = "tarn:lock_grace"
 	ModeKey           = "tarn:mode"
@@ -44,4 +47,4 @@ const (
 )
 
 // ClientKeys returns the keys that affect only the share's own NFS clients.
-func ClientKeys() []string { return []string{OwnerKey, GroupKey, ModeKey, SquashKey} }
+func ClientKeys() []string { return append(AccessKeys(), OwnerKey, GroupKey, ModeKey) }

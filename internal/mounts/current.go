@@ -3,6 +3,7 @@ package mounts
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -36,9 +37,25 @@ func Current() (Table, error) {
 	return last.table, err
 }
 
-func (c *cache) valid() bool {
-	changes, err := unix.Poll([]unix.PollFd{{Fd: int32(c.watch), Events: unix.POLLPRI}}, 0)
-	return err == nil && changes == 0 && time.Since(c.read) < keepFor
+func (c *cache) valid() bool { return !hasChanged(c.watch) && time.Since(c.read) < keepFor }
+
+// hasChanged consumes the event of a descriptor of mountinfo.
+func hasChanged(watch int) bool {
+	changes, err := unix.Poll([]unix.PollFd{{Fd: int32(watch), Events: unix.POLLPRI}}, 0)
+	return err != nil || changes != 0
+}
+
+var (
+	changes     atomic.Uint64
+	changeWatch = sync.OnceValues(func() (int, error) { return unix.Open(file, unix.O_RDONLY|unix.O_CLOEXEC, 0) })
+)
+
+// Changes returns a number that has grown if the mounts have changed since an earlier call. It does not read them.
+func Changes() uint64 {
+	if watch, err := changeWatch(); err != nil || hasChanged(watch) {
+		return changes.Add(1)
+	}
+	return changes.Load()
 }
 
 func (c *cache) renew() (err error) {

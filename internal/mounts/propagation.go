@@ -39,6 +39,11 @@ func (t Table) Outlasts(origin Table, device string) (Mount, bool) {
 	return Mount{}, false
 }
 
+// CoverSame reports whether two mounts are on the same directory, as a mount and its propagated copy are.
+func (t Table) CoverSame(a, b Mount) bool {
+	return coveredBy(a, t.ParentOf(a)) == coveredBy(b, t.ParentOf(b))
+}
+
 // directory names a directory in the same way in all namespaces.
 type directory struct{ device, path string }
 

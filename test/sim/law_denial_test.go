@@ -16,10 +16,14 @@ type denials struct {
 	allowed, denied map[string]*tarnv1.AccessRule
 	// unawaited has, for each denial that is done, the replicas that it did not have to wait for.
 	unawaited map[string][]string
+	// closed is the dataset of a member that was to have no clients.
+	closed string
 }
 
+const groupsClient = "198.51.100.200"
+
 func newDenials() denials {
-	return denials{map[string]*tarnv1.AccessRule{}, map[string]*tarnv1.AccessRule{}, map[string][]string{}}
+	return denials{map[string]*tarnv1.AccessRule{}, map[string]*tarnv1.AccessRule{}, map[string][]string{}, ""}
 }
 
 func (d denials) deny(client string) {
@@ -41,6 +45,15 @@ func (o *oracle) checkDenials() {
 			if !excused && strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(deniedStaysOut, "%s reads %s on %s", client, o.nameOf(m.share), m.machine.name)
 			}
+		}
+	}
+}
+
+// checkClosedMember demands that a member without clients is at no moment exported to those of its group.
+func (o *oracle) checkClosedMember() {
+	for _, m := range o.mounts {
+		if m.dataset == o.denials.closed && strings.Contains(m.machine.host.clientsOf(m.path), groupsClient) {
+			o.w.broken(deniedStaysOut, "the group's client reads %s on %s", m.dataset, m.machine.name)
 		}
 	}
 }

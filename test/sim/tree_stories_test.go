@@ -130,3 +130,13 @@ func TestMountedCopyOfATreeFollowsARenameAndTakesOver(t *testing.T) {
 		0s await
 	`)
 }
+
+func TestMemberWithoutClientsStaysClosed(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s tree-with-closed-member a s1 s2 manual
+		0s calm
+		0s promote a s2
+		20s off s2
+		20s force a s1
+	`)
+}

@@ -23,6 +23,7 @@ var treeEvents = []event{
 	{"zfs-create", 8, chooser.newDataset, (*world).zfsCreate},
 	{"zfs-rename", 8, chooser.datasetAndNewName, (*world).zfsRename},
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
+	{"tree-with-closed-member", 0, nil, (*world).createTreeWithClosedMember},
 	{"one-instant", 0, nil, (*world).askForOneInstant},
 	{"slow-member", 0, nil, (*world).slowMember},
 }
@@ -41,14 +42,22 @@ func (w *world) slowMember(args []string) error {
 }
 
 // createTree takes the tree's name, its host, the host of its first copy, and auto or manual. It acts like `tarn replicate -r`.
-func (w *world) createTree(args []string) error {
+func (w *world) createTree(args []string) error { return w.createTreeFor(args, nil) }
+
+// createTreeWithClosedMember is createTree with a client of the group, and a member m that has none.
+func (w *world) createTreeWithClosedMember(args []string) error {
+	w.oracle.denials.closed = poolName + "/" + args[0] + "/m"
+	return w.createTreeFor(args, []*tarnv1.ClientAccess{{Allow: []string{groupsClient}}, {Dataset: w.oracle.denials.closed, NoClients: true}})
+}
+
+func (w *world) createTreeFor(args []string, access []*tarnv1.ClientAccess) error {
 	name, pool := args[0], w.machine(args[1]).host.pool.Load()
 	for _, dataset := range []string{name, name + "/m", name + "/m/n"} {
 		w.must(createDataset(pool, dataset))
 	}
 	res := w.replicate(&tarnv1.ReplicateDatasetRequest{
 		Dataset: poolName + "/" + name, FromHost: args[1], ToHost: args[2], Recursive: true, Keep: "1m:all",
-		MaxWait: durationpb.New(planningTime),
+		MaxWait: durationpb.New(planningTime), Access: access,
 	})
 	if w.machine(args[2]).host.offsite { // with the default RPO it would rest for hours
 		req := &tarnv1.SetReplicaOffsiteRequest{Id: res.GetReplica().GetId(), Offsite: &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}}
@@ -67,7 +76,7 @@ const planningTime = 30 * time.Second
 func (w *world) replicate(req *tarnv1.ReplicateDatasetRequest) *tarnv1.ReplicateDatasetResponse {
 	for begun := time.Now(); w.verdict == nil; w.wait(time.Second) {
 		res, err := askWithin(w, planningTime, w.api.Shares.ReplicateDataset, req)
-		if res.GetReplica() != nil {
+		if res.GetReplica() != nil && len(res.GetAwaitedDatasets()) == 0 {
 			return res
 		}
 		if req = cmp.Or(res.GetRequest(), req); time.Since(begun) > 2*time.Minute {

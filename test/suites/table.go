@@ -24,7 +24,8 @@ const (
 	// These packages have property tests, or generators of their own.
 	seeded = sequential + " ./agent/export ./agent/lease ./agent/offsite ./agent/replicate ./agent/retention ./agent/stream " +
 		"./cmd/tarn/demo ./controlplane/api ./controlplane/assignment ./controlplane/consensus ./controlplane/gossip " +
-		"./controlplane/observe ./controlplane/policy ./controlplane/recovery ./controlplane/schedule ./internal/asof ./zfs ./zfs/dirzfs/..."
+		"./controlplane/observe ./controlplane/policy ./controlplane/recovery ./controlplane/schedule ./controlplane/workflow " +
+		"./internal/asof ./zfs ./zfs/dirzfs/..."
 )
 
 // gate decides whether a change lands. With warm caches it may take 20 minutes at most.
@@ -85,6 +86,7 @@ var suites = []suite{
 	servers("upgrade", "TestUpgrade"),
 	servers("tree", "TestTree"),
 	servers("containers", "TestContainers"),
+	servers("exports", "TestExports"),
 	servers("lxc", "TestLXC"),
 	servers("debian12", "TestDebian12"),
 	servers("debian13", "TestDebian13"),
@@ -140,6 +142,7 @@ type risk struct{ name, suites, dirs string }
 // risks has the choices for a large change. A file belongs to its nearest directory here.
 var risks = []risk{
 	{"leases, promotion, Raft", "sim chaos", "agent/lease controlplane/assignment controlplane/consensus controlplane/pair controlplane/reconcile"},
+	{"foreign exports, bind mounts", "servers-exports", "agent/ways"},
 	{"trees, mounts", "servers-tree", "agent/home agent/place agent/tree"},
 	{"exports, boot", "servers-clients kernel-exports", "agent/export agent/units deploy"},
 	{"worker, ZFS", "crashes zfs kernel-conformance", "agent zfs"},

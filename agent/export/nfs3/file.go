@@ -61,7 +61,7 @@ func (c *call) withFile(handle []byte, want rights, work func(f *file) error) er
 			if err != nil {
 				return err
 			}
-			f := &file{place: p, node: n, name: name, st: st, who: e.Squash.apply(c.who), readOnly: readOnly}
+			f := &file{place: p, node: n, name: name, st: st, who: e.squash(c.who), readOnly: readOnly}
 			return f.who.do(func() error { return work(f) })
 		})
 	})

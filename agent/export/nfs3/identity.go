@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// anonymousID is the UID and GID of squashed users.
+// anonymousID is the UID and GID of callers without credentials, and by default of squashed users.
 const anonymousID = 65534
 
 // who holds the credentials that a client sends for a caller.
@@ -30,13 +30,18 @@ const (
 	SquashAll
 )
 
-func (s Squash) apply(w who) who {
-	if s == SquashAll || s == SquashRoot && w.uid == 0 {
-		return who{uid: anonymousID, gid: anonymousID}
+// Identity is a user and a group.
+type Identity struct{ UID, GID uint32 }
+
+// squash returns the credentials with which a caller acts in the export.
+func (e Export) squash(w who) who {
+	anonymous := cmp.Or(e.Anonymous, &Identity{anonymousID, anonymousID})
+	if e.Squash == SquashAll || e.Squash == SquashRoot && w.uid == 0 {
+		return who{uid: anonymous.UID, gid: anonymous.GID}
 	}
-	if s == SquashRoot {
+	if e.Squash == SquashRoot {
 		w.gids = slices.DeleteFunc(slices.Clone(w.gids), func(g uint32) bool { return g == 0 })
-		w.gid = cmp.Or(w.gid, anonymousID)
+		w.gid = cmp.Or(w.gid, anonymous.GID)
 	}
 	return w
 }

@@ -48,6 +48,8 @@ type Export struct {
 	Path, Name string
 	FSID       FSID
 	Squash     Squash
+	// Anonymous is the identity of squashed users; nil for the user and the group 65534.
+	Anonymous *Identity
 	// Mount means that Path is a mountpoint, and is served only while a file system is mounted there.
 	Mount bool
 	// Access reports whether a client may access the tree, and whether only for reading.

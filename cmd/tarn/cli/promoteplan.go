@@ -30,6 +30,9 @@ func (c *promoteCmd) plan(ctx context.Context, a *app, s switchover) error {
 		steps = append(c.forcedSteps(old, silent, s.share), a.leftBehind(ctx, old, s)...)
 	}
 	steps = append(steps, s.consequences()...)
+	for _, b := range preview.GetMissingBinds() {
+		steps = append(steps, command.Printable(missingBindText(b, s.place(s.to))))
+	}
 	fmt.Fprintf(a.stderr, "%s:\n  %s\n", s.title(old, silent), strings.Join(steps, "\n  "))
 	if c.DryRun {
 		return a.PrintPlan(preview)
@@ -97,6 +100,13 @@ func (s switchover) consequences() (lines []string) {
 	}
 	return lines
 }
+
+func missingBindText(b *tarnv1.BindMount, host string) string {
+	return fmt.Sprintf("the bind mount %s is missing on %s; if programs there need it, make that directory, and add to /etc/fstab: %s %s none bind,nofail",
+		b.GetPath(), host, fstabWord(b.GetSource()), fstabWord(b.GetPath()))
+}
+
+func fstabWord(path string) string { return strings.ReplaceAll(path, " ", `\040`) }
 
 // changesPath reports whether the copy of a share in place is mounted elsewhere than the active replica.
 func (s switchover) changesPath() bool {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -24,28 +23,30 @@ import (
 
 type replicateCmd struct {
 	command.YesFlag
-	Dataset    string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
-	Recursive  bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree. Volumes need --backup."`
-	Exclude    []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
-	OneInstant bool          `help:"With -r: after a forced failover all members go on from one instant, as a database on several datasets needs."`
-	Backup     bool          `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
-	WithKeys   bool          `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`
-	To         string        `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
-	From       string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
-	Allow      []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
-	Copy       string        `hidden:"" help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
-	Into       string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
-	OwnPaths   bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
-	Name       string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
-	Type       string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
-	Keep       string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d. Its days end at midnight UTC." placeholder:"POLICY"`
-	KeepCopy   string        `help:"Retention policy of the copy, if it differs from the share's." placeholder:"POLICY"`
-	NoHistory  bool          `help:"Send only the current files, without the dataset's existing snapshots."`
-	DryRun     bool          `help:"Print the plan, and change nothing."`
-	Timeout    time.Duration `help:"How long to wait for the copy." default:"24h"`
+	Dataset    string   `arg:"" help:"Full name of the dataset, such as pool/dataset."`
+	Recursive  bool     `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree. Volumes need --backup."`
+	Exclude    []string `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
+	OneInstant bool     `help:"With -r: after a forced failover all members go on from one instant, as a database on several datasets needs."`
+	Backup     bool     `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
+	WithKeys   bool     `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`
+	To         string   `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
+	From       string   `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
+	accessFlags
+	Copy      string        `hidden:"" help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
+	Into      string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
+	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
+	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
+	Type      string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
+	Keep      string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d. Its days end at midnight UTC." placeholder:"POLICY"`
+	KeepCopy  string        `help:"Retention policy of the copy, if it differs from the share's." placeholder:"POLICY"`
+	NoHistory bool          `help:"Send only the current files, without the dataset's existing snapshots."`
+	DryRun    bool          `help:"Print the plan, and change nothing."`
+	Timeout   time.Duration `help:"How long to wait for the copy." default:"24h"`
 
 	// offsite is true if the target is an off-site host.
 	offsite bool
+	// access has the accessFlags, parsed.
+	access []*tarnv1.ClientAccess
 }
 
 // Run adopts the dataset as a share and creates its copy. It can be repeated: if the dataset is
@@ -92,7 +93,7 @@ func (c *replicateCmd) report(ctx context.Context, a *app, s *tarnv1.Share, r *t
 	}
 	done += " has its copy on " + c.To + " (" + lagText(r) + ")"
 	var heads []string
-	if len(c.Allow) > 0 {
+	if hasClients(c.access) {
 		heads = append(heads, "Mount with")
 	}
 	err := shareView.printDone(a, s, done, heads...)
@@ -102,7 +103,7 @@ func (c *replicateCmd) report(ctx context.Context, a *app, s *tarnv1.Share, r *t
 
 // check validates the arguments up front, so that a mistake is not found only after the dataset has
 // been adopted.
-func (c *replicateCmd) check() error {
+func (c *replicateCmd) check() (err error) {
 	c.Dataset, c.Into = strings.TrimSuffix(c.Dataset, "/"), strings.TrimSuffix(c.Into, "/")
 	if strings.HasPrefix(c.Dataset, "/") {
 		return usage("%s is a path, not the name of a dataset", c.Dataset).next("`zfs list` has the names, as in tank/home")
@@ -113,14 +114,11 @@ func (c *replicateCmd) check() error {
 	if c.WithKeys && !c.Backup {
 		return usage("--with-keys needs --backup")
 	}
-	if c.Backup && (len(c.Allow) > 0 || c.OwnPaths) {
-		return usage("a backup has no clients, and its copy is not mounted").next("leave --allow and --own-paths out")
+	if c.access, err = c.entries(); err != nil {
+		return err
 	}
-	for _, to := range c.Allow {
-		prefix, err := netip.ParsePrefix(to)
-		if _, single := netip.ParseAddr(to); single != nil && (err != nil || prefix != prefix.Masked()) {
-			return usage("--allow %s is neither an address nor a prefix such as 192.0.2.0/24", to)
-		}
+	if c.Backup && (len(flagsOf(c.access)) > 0 || c.OwnPaths) {
+		return usage("a backup has no clients, and its copy is not mounted").next("leave --allow and --own-paths out")
 	}
 	return cmp.Or(checkKeep("--keep", c.Keep), checkKeep("--keep-copy", c.KeepCopy))
 }
@@ -148,14 +146,18 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 			}
 		}()
 	}
-	answer, err = a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
+	ask := &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, Recursive: c.Recursive, Exclude: c.Exclude, OneInstant: c.OneInstant, Backup: c.Backup,
 		FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths,
-		Name: c.Name, ShareType: c.Type, Allow: c.Allow,
+		Name: c.Name, ShareType: c.Type,
 		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory,
 		DryRun: true, MaxWait: durationpb.New(planPatience),
-	})
-	if err != nil {
+	}
+	setAccess(ask, c.access)
+	if answer, err = a.replicateDataset(ctx, ask); err != nil {
+		if plan, ok := client.Detail[*tarnv1.ReplicatePlan](err); ok && c.printRefusedAccess(a.stderr, plan) {
+			return nil, fail(command.ExitCode(err), "nothing was changed: %s", command.ErrorText(err)).next("take the steps above")
+		}
 		return nil, err
 	}
 	req := answer.GetRequest()
@@ -186,6 +188,9 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 		return nil, err
 	}
 	flags, r := waitFlags{Timeout: c.Timeout}, answer.GetReplica()
+	if err := a.awaitNamedMembers(ctx, flags, req, answer); err != nil {
+		return nil, err
+	}
 	for _, rule := range answer.GetAccessRules() {
 		if _, err := a.awaitRule(ctx, flags, rule); err != nil {
 			return nil, err
@@ -204,4 +209,20 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 		return nil, err
 	}
 	return r, a.awaitMembers(ctx, flags, r.GetShareId())
+}
+
+// awaitNamedMembers repeats a request until the datasets that it names have joined, and adds their rules to answer.
+func (a *app) awaitNamedMembers(ctx context.Context, flags waitFlags, req *tarnv1.ReplicateDatasetRequest, answer *tarnv1.ReplicateDatasetResponse) error {
+	if len(answer.GetAwaitedDatasets()) == 0 {
+		return nil
+	}
+	a.SetPending("the copy is made, but not all NFS clients have access yet", "the same command lets them in")
+	return a.await(ctx, flags, "access to "+req.GetDataset(), func(ctx context.Context) (progress, error) {
+		next, err := a.api.Shares.ReplicateDataset(ctx, req)
+		answer.AccessRules = append(answer.AccessRules, next.GetAccessRules()...)
+		if waiting := next.GetAwaitedDatasets(); len(waiting) > 0 {
+			return progress{text: "waits for the members " + command.SomeOf(waiting), fraction: -1}, err
+		}
+		return progress{text: "its members have joined", done: true, fraction: 1}, err
+	})
 }

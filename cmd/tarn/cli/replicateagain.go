@@ -96,6 +96,9 @@ func (c *replicateCmd) printChanges(w io.Writer, req *tarnv1.ReplicateDatasetReq
 	if len(req.GetAllow()) > 0 {
 		fmt.Fprintf(w, "  these NFS clients may write: %s\n", strings.Join(req.GetAllow(), ", "))
 	}
+	for _, flags := range flagsOf(req.GetAccess()) {
+		fmt.Fprintf(w, "  beside its present access rules it gets: %s\n", flags)
+	}
 	if req.GetKeep() != "" {
 		fmt.Fprintf(w, "  it keeps %s\n", policyText(req.GetKeep()))
 	}

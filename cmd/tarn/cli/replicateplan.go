@@ -52,10 +52,8 @@ func (c *replicateCmd) printPlan(ctx context.Context, a *app, req *tarnv1.Replic
 	for _, name := range found.GetSwitchedOff() {
 		fmt.Fprintf(w, "  %s is switched off\n", name)
 	}
-	fmt.Fprintf(w, "  NFS clients: %s\n", cmp.Or(strings.Join(c.Allow, ", "), "none, until `tarn access allow` names some"))
-	if c.Type == "" {
-		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", shellWord(req.GetName()))
-	}
+	c.printClients(w, req, plan)
+	printOtherWays(w, req, plan)
 	if by := found.GetOpenBy(); len(by) > 0 {
 		fmt.Fprintf(w, "  nothing of that happens while files are open, as now by %s\n", command.Printable(strings.Join(by, ", ")))
 	}

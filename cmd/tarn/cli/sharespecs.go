@@ -19,10 +19,12 @@ import (
 // clientSpecs are the flags for the extra specs that control a share's address, root directory and
 // identity squashing.
 type clientSpecs struct {
-	Owner  string `help:"UID that owns the share's root directory (extra spec tarn:owner)." placeholder:"UID"`
-	Group  string `help:"GID of the share's root directory (tarn:group)." placeholder:"GID"`
-	Mode   string `help:"Permission bits of the share's root directory, such as 2770 (tarn:mode)." placeholder:"MODE"`
-	Squash string `help:"NFS users that are mapped to the anonymous user: none, root or all (tarn:squash)." placeholder:"WHOSE"`
+	Owner   string `help:"UID that owns the share's root directory (extra spec tarn:owner)." placeholder:"UID"`
+	Group   string `help:"GID of the share's root directory (tarn:group)." placeholder:"GID"`
+	Mode    string `help:"Permission bits of the share's root directory, such as 2770 (tarn:mode)." placeholder:"MODE"`
+	Squash  string `help:"NFS users that are mapped to the anonymous user: none, root or all (tarn:squash)." placeholder:"WHOSE"`
+	Anonuid string `help:"UID of the anonymous user; 65534 by default (tarn:anonuid)." placeholder:"UID"`
+	Anongid string `help:"GID of the anonymous user; 65534 by default (tarn:anongid)." placeholder:"GID"`
 
 	AddressPool    string `help:"Assign the share a service address from this address pool (tarn:address_pool); operators only." placeholder:"POOL"`
 	ServiceAddress string `name:"address" help:"Assign the share this service address (tarn:address). In share set, none releases the address. Operators only." placeholder:"IP"`
@@ -31,6 +33,7 @@ type clientSpecs struct {
 func (c *clientSpecs) dedicatedSpecs() map[string]string {
 	return map[string]string{
 		extraspec.OwnerKey: c.Owner, extraspec.GroupKey: c.Group, extraspec.ModeKey: c.Mode, extraspec.SquashKey: c.Squash,
+		extraspec.AnonUIDKey: c.Anonuid, extraspec.AnonGIDKey: c.Anongid,
 		extraspec.AddressPoolKey: c.AddressPool, extraspec.AddressKey: c.ServiceAddress,
 	}
 }

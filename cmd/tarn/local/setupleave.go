@@ -39,7 +39,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	} else {
 		fmt.Fprintf(a.Stdout, "%s; the cluster is not told, and %s keeps its shares and its vote\n", clone.finding().Text, clone.name)
 	}
-	copies, err := c.agreeToLeave(ctx, a, pools, ending)
+	copies, err := c.agreeToLeave(ctx, a, d, pools, ending)
 	if err != nil {
 		return err
 	}
@@ -71,6 +71,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 				return nil
 			})
 		}},
+		{"restore the bind mounts that tarn has removed", func(context.Context) error { d.returnBinds(a); return nil }},
 		{"end root's consent to backups, and rename the configuration to *.left; `" + install.Purge() + "` removes the rest", d.retire},
 	}
 	if clone == nil {
@@ -109,6 +110,31 @@ func (d daemons) removeExports(ctx context.Context) error {
 		return nil
 	}
 	return rootcmd.RemoveExports(ctx, *d.agent)
+}
+
+// printExports says how the NFS clients keep their access.
+func (d daemons) printExports(w io.Writer, leaving *rootcmd.Departure) {
+	if d.agent == nil {
+		return
+	}
+	lines, err := leaving.PlainExports(d.agent.Defaults())
+	if err != nil {
+		fmt.Fprintf(w, "NFS clients lose their access, and the list of them is incomplete: %s\n", command.Printable(err.Error()))
+	}
+	if len(lines) > 0 {
+		fmt.Fprintln(w, "NFS clients lose their access. To give it back afterwards, add these lines to /etc/exports, run `exportfs -ra`, and let them mount again:")
+		fmt.Fprintf(w, "  %s\n", strings.Join(lines, "\n  "))
+	}
+}
+
+// returnBinds only warns of a failure, which must not prevent leaving.
+func (d daemons) returnBinds(a *App) {
+	if d.agent == nil {
+		return
+	}
+	if err := rootcmd.ReturnBinds(d.agent.Defaults()); err != nil {
+		a.Warn("not all bind mounts are back: " + err.Error())
+	}
 }
 
 // askToLeave returns the cluster's plan for this host's shares, or nil if there is none.
@@ -161,12 +187,13 @@ func withDeparture(ctx context.Context, pools []string, use func(*rootcmd.Depart
 
 // agreeToLeave prints the plan and asks for confirmation. It fails while programs have files open in
 // the datasets. copies are the replicas that the plan makes read-only.
-func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string, ending *tarnv1.LeaveResponse) (copies map[string]bool, err error) {
+func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, own daemons, pools []string, ending *tarnv1.LeaveResponse) (copies map[string]bool, err error) {
 	err = withDeparture(ctx, pools, func(d *rootcmd.Departure) error {
 		d.Follow(ending)
 		copies = d.Copies()
 		printDeparture(a.Stdout, d)
 		printEnding(a.Stdout, d, ending)
+		own.printExports(a.Stdout, d)
 		open, err := d.OpenBy(ctx)
 		open = slices.DeleteFunc(open, func(by string) bool { return strings.Contains(by, "(glusterfsd) in ") }) // bricks stop with the agent
 		if len(open) > 0 {

@@ -1828,7 +1828,10 @@ type Exports struct {
 	// is that of the group's share, with a longer path.
 	Member bool `protobuf:"varint,330,opt,name=member,proto3" json:"member,omitempty"`
 	// Set by the agent: the export at the host's own address follows later, as does that of a copy without a leader.
-	ServiceOnly   bool `protobuf:"varint,331,opt,name=service_only,json=serviceOnly,proto3" json:"service_only,omitempty"`
+	ServiceOnly bool `protobuf:"varint,331,opt,name=service_only,json=serviceOnly,proto3" json:"service_only,omitempty"`
+	// The anonymous user and group. Unset means 65534.
+	Anonuid       *uint32 `protobuf:"varint,600,opt,name=anonuid,proto3,oneof" json:"anonuid,omitempty"`
+	Anongid       *uint32 `protobuf:"varint,601,opt,name=anongid,proto3,oneof" json:"anongid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1945,6 +1948,20 @@ func (x *Exports) GetServiceOnly() bool {
 		return x.ServiceOnly
 	}
 	return false
+}
+
+func (x *Exports) GetAnonuid() uint32 {
+	if x != nil && x.Anonuid != nil {
+		return *x.Anonuid
+	}
+	return 0
+}
+
+func (x *Exports) GetAnongid() uint32 {
+	if x != nil && x.Anongid != nil {
+		return *x.Anongid
+	}
+	return 0
 }
 
 type ExportRule struct {
@@ -2109,8 +2126,10 @@ type ReportRequest struct {
 	SystemDisk   *DiskTrouble  `protobuf:"bytes,481,opt,name=system_disk,json=systemDisk,proto3" json:"system_disk,omitempty"`
 	// The values of Peer.nfs_address to which this host cannot connect, although an access rule admits it.
 	ClosedNfsAddresses []string `protobuf:"bytes,530,rep,name=closed_nfs_addresses,json=closedNfsAddresses,proto3" json:"closed_nfs_addresses,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The replicas that have foreign exports or bind mounts; at most 200, those with a problem first.
+	Ways          []*ReplicaWays `protobuf:"bytes,600,rep,name=ways,proto3" json:"ways,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportRequest) Reset() {
@@ -2328,6 +2347,13 @@ func (x *ReportRequest) GetSystemDisk() *DiskTrouble {
 func (x *ReportRequest) GetClosedNfsAddresses() []string {
 	if x != nil {
 		return x.ClosedNfsAddresses
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetWays() []*ReplicaWays {
+	if x != nil {
+		return x.Ways
 	}
 	return nil
 }
@@ -6238,7 +6264,7 @@ var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\"]\n" +
+	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"]\n" +
 	"\fLeaveRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
@@ -6393,7 +6419,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\arelease\x18\x04 \x01(\bR\arelease\x12+\n" +
 	"\x11group_snapshot_id\x18\xca\x02 \x01(\tR\x0fgroupSnapshotId\x12\x1e\n" +
 	"\n" +
-	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\xb3\x03\n" +
+	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\x8b\x04\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -6406,7 +6432,13 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\x12,\n" +
 	"\x11expired_snapshots\x18\x84\x02 \x03(\tR\x10expiredSnapshots\x12\x17\n" +
 	"\x06member\x18\xca\x02 \x01(\bR\x06member\x12\"\n" +
-	"\fservice_only\x18\xcb\x02 \x01(\bR\vserviceOnly\"\x88\x01\n" +
+	"\fservice_only\x18\xcb\x02 \x01(\bR\vserviceOnly\x12\x1e\n" +
+	"\aanonuid\x18\xd8\x04 \x01(\rH\x00R\aanonuid\x88\x01\x01\x12\x1e\n" +
+	"\aanongid\x18\xd9\x04 \x01(\rH\x01R\aanongid\x88\x01\x01B\n" +
+	"\n" +
+	"\b_anonuidB\n" +
+	"\n" +
+	"\b_anongid\"\x88\x01\n" +
 	"\n" +
 	"ExportRule\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x1b\n" +
@@ -6414,7 +6446,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x9b\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xc6\n" +
 	"\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
@@ -6447,7 +6479,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\rfence_failure\x18\xe0\x03 \x01(\v2\x15.tarn.v1.FenceFailureR\ffenceFailure\x126\n" +
 	"\vsystem_disk\x18\xe1\x03 \x01(\v2\x14.tarn.v1.DiskTroubleR\n" +
 	"systemDisk\x121\n" +
-	"\x14closed_nfs_addresses\x18\x92\x04 \x03(\tR\x12closedNfsAddresses\"\x80\x01\n" +
+	"\x14closed_nfs_addresses\x18\x92\x04 \x03(\tR\x12closedNfsAddresses\x12)\n" +
+	"\x04ways\x18\xd8\x04 \x03(\v2\x14.tarn.v1.ReplicaWaysR\x04ways\"\x80\x01\n" +
 	"\fFenceFailure\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12*\n" +
@@ -6938,25 +6971,26 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*HeldOrder)(nil),             // 83: tarn.v1.HeldOrder
 	(*OverdueBackup)(nil),         // 84: tarn.v1.OverdueBackup
 	(*DiskTrouble)(nil),           // 85: tarn.v1.DiskTrouble
-	(*GossipOrders)(nil),          // 86: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 87: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 88: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 89: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 90: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 91: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 92: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 93: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 94: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 95: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 96: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 97: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 98: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 99: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 100: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 101: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 102: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 103: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 104: tarn.v1.StateList
+	(*ReplicaWays)(nil),           // 86: tarn.v1.ReplicaWays
+	(*GossipOrders)(nil),          // 87: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 88: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 89: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 90: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 91: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 92: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 93: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 94: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 95: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 96: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 97: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 98: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 99: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 100: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 101: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 102: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 103: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 104: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 105: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -7016,112 +7050,113 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	84,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
 	22,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
 	85,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	73,  // 57: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	24,  // 58: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	86,  // 59: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	8,   // 60: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	53,  // 61: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	73,  // 62: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	64,  // 63: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	26,  // 64: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	33,  // 65: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	34,  // 66: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	35,  // 67: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	27,  // 68: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	55,  // 69: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	87,  // 70: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	29,  // 71: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	31,  // 72: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	88,  // 73: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	89,  // 74: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	90,  // 75: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	91,  // 76: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	28,  // 77: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	56,  // 78: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	92,  // 79: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	30,  // 80: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	32,  // 81: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	69,  // 82: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	73,  // 83: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	73,  // 84: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	93,  // 85: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	61,  // 86: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	71,  // 87: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	69,  // 88: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	69,  // 89: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	38,  // 90: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	94,  // 91: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	66,  // 92: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	73,  // 93: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	64,  // 94: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	95,  // 95: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	46,  // 96: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	96,  // 97: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	47,  // 98: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	97,  // 99: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	48,  // 100: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	48,  // 101: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	80,  // 102: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	98,  // 103: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	45,  // 104: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	99,  // 105: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	44,  // 106: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	42,  // 107: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	54,  // 108: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	100, // 109: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	40,  // 110: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	60,  // 111: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	2,   // 112: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	41,  // 113: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	62,  // 114: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	43,  // 115: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	64,  // 116: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	73,  // 117: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	73,  // 118: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	73,  // 119: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	73,  // 120: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	73,  // 121: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 122: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	58,  // 123: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	50,  // 124: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	50,  // 125: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	64,  // 126: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	64,  // 127: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	64,  // 128: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	73,  // 129: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	57,  // 130: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	74,  // 131: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	73,  // 132: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	101, // 133: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	73,  // 134: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	73,  // 135: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	101, // 136: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	102, // 137: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	73,  // 138: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	73,  // 139: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	75,  // 140: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	103, // 141: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	73,  // 142: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	14,  // 143: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	64,  // 144: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	64,  // 145: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	40,  // 146: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	104, // 147: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 148: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 149: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 150: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	49,  // 151: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 152: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 153: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 154: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 155: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	51,  // 156: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 157: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	153, // [153:158] is the sub-list for method output_type
-	148, // [148:153] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	86,  // 57: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	73,  // 58: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	24,  // 59: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	87,  // 60: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	8,   // 61: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	53,  // 62: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	73,  // 63: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	64,  // 64: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	26,  // 65: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	33,  // 66: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	34,  // 67: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	35,  // 68: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	27,  // 69: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	55,  // 70: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	88,  // 71: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	29,  // 72: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	31,  // 73: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	89,  // 74: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	90,  // 75: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	91,  // 76: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	92,  // 77: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	28,  // 78: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	56,  // 79: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	93,  // 80: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	30,  // 81: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	32,  // 82: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	69,  // 83: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	73,  // 84: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	73,  // 85: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	94,  // 86: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	61,  // 87: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	71,  // 88: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	69,  // 89: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	69,  // 90: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	38,  // 91: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	95,  // 92: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	66,  // 93: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	73,  // 94: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	64,  // 95: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	96,  // 96: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	46,  // 97: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	97,  // 98: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	47,  // 99: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	98,  // 100: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	48,  // 101: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	48,  // 102: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	80,  // 103: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	99,  // 104: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	45,  // 105: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	100, // 106: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	44,  // 107: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	42,  // 108: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	54,  // 109: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	101, // 110: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	40,  // 111: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	60,  // 112: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	2,   // 113: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	41,  // 114: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	62,  // 115: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	43,  // 116: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	64,  // 117: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	73,  // 118: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	73,  // 119: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	73,  // 120: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	73,  // 121: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	73,  // 122: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 123: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	58,  // 124: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	50,  // 125: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	50,  // 126: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	64,  // 127: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	64,  // 128: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	64,  // 129: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	73,  // 130: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	57,  // 131: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	74,  // 132: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	73,  // 133: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	102, // 134: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	73,  // 135: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	73,  // 136: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	102, // 137: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	103, // 138: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	73,  // 139: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	73,  // 140: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	75,  // 141: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	104, // 142: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	73,  // 143: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	14,  // 144: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	64,  // 145: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	64,  // 146: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	40,  // 147: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	105, // 148: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 149: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 150: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 151: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	49,  // 152: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 153: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 154: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 155: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 156: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	51,  // 157: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 158: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	154, // [154:159] is the sub-list for method output_type
+	149, // [149:154] is the sub-list for method input_type
+	149, // [149:149] is the sub-list for extension type_name
+	149, // [149:149] is the sub-list for extension extendee
+	0,   // [0:149] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7131,6 +7166,8 @@ func file_tarn_v1_agent_proto_init() {
 	}
 	file_tarn_v1_gossip_proto_init()
 	file_tarn_v1_types_proto_init()
+	file_tarn_v1_ways_proto_init()
+	file_tarn_v1_agent_proto_msgTypes[15].OneofWrappers = []any{}
 	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{}
 	file_tarn_v1_agent_proto_msgTypes[21].OneofWrappers = []any{
 		(*Inquiry_Retention)(nil),

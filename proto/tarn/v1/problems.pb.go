@@ -231,6 +231,10 @@ const (
 	ProblemKind_PROBLEM_KIND_FILES_HIDDEN ProblemKind = 58
 	// A copy is not encrypted, although its source or its place is.
 	ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED ProblemKind = 59
+	// An export that tarn did not make reaches the files of a share, or would after the next `exportfs -ra`.
+	ProblemKind_PROBLEM_KIND_FOREIGN_EXPORT ProblemKind = 60
+	// A bind mount of a share could not be mounted again.
+	ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST ProblemKind = 61
 )
 
 // Enum value maps for ProblemKind.
@@ -296,6 +300,8 @@ var (
 		57: "PROBLEM_KIND_NFS_PORT_CLOSED",
 		58: "PROBLEM_KIND_FILES_HIDDEN",
 		59: "PROBLEM_KIND_COPY_UNENCRYPTED",
+		60: "PROBLEM_KIND_FOREIGN_EXPORT",
+		61: "PROBLEM_KIND_BIND_MOUNT_LOST",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":          0,
@@ -358,6 +364,8 @@ var (
 		"PROBLEM_KIND_NFS_PORT_CLOSED":      57,
 		"PROBLEM_KIND_FILES_HIDDEN":         58,
 		"PROBLEM_KIND_COPY_UNENCRYPTED":     59,
+		"PROBLEM_KIND_FOREIGN_EXPORT":       60,
+		"PROBLEM_KIND_BIND_MOUNT_LOST":      61,
 	}
 )
 
@@ -667,7 +675,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\x9e\x0f\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xe1\x0f\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -729,7 +737,9 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"!PROBLEM_KIND_KEYSTONE_UNREACHABLE\x108\x12 \n" +
 	"\x1cPROBLEM_KIND_NFS_PORT_CLOSED\x109\x12\x1d\n" +
 	"\x19PROBLEM_KIND_FILES_HIDDEN\x10:\x12!\n" +
-	"\x1dPROBLEM_KIND_COPY_UNENCRYPTED\x10;B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x1dPROBLEM_KIND_COPY_UNENCRYPTED\x10;\x12\x1f\n" +
+	"\x1bPROBLEM_KIND_FOREIGN_EXPORT\x10<\x12 \n" +
+	"\x1cPROBLEM_KIND_BIND_MOUNT_LOST\x10=B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

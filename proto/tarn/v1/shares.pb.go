@@ -1525,7 +1525,9 @@ type ReplicateDatasetRequest struct {
 	// Make a backup: a share that never moves, and whose datasets stay as they are.
 	Backup bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
 	// With recursive: the group gets tarn:one_instant.
-	OneInstant    bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	// Further NFS clients, and the mapping of their users. allow is added to the entry without a dataset.
+	Access        []*ClientAccess `protobuf:"bytes,600,rep,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1693,6 +1695,13 @@ func (x *ReplicateDatasetRequest) GetOneInstant() bool {
 	return false
 }
 
+func (x *ReplicateDatasetRequest) GetAccess() []*ClientAccess {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
 type ReplicateDatasetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The request for the next call: without dry_run, and with the hosts, pool and copy that were chosen.
@@ -1704,9 +1713,12 @@ type ReplicateDatasetResponse struct {
 	// The access rules that this call has made.
 	AccessRules []*AccessRule `protobuf:"bytes,4,rep,name=access_rules,json=accessRules,proto3" json:"access_rules,omitempty"`
 	// The copy. The cluster fills it without further calls.
-	Replica       *Replica `protobuf:"bytes,5,opt,name=replica,proto3" json:"replica,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Replica *Replica `protobuf:"bytes,5,opt,name=replica,proto3" json:"replica,omitempty"`
+	// The datasets of ReplicateDatasetRequest.access that are no members yet. The rules for all datasets wait for them, so
+	// repeat the call until there are none.
+	AwaitedDatasets []string `protobuf:"bytes,600,rep,name=awaited_datasets,json=awaitedDatasets,proto3" json:"awaited_datasets,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReplicateDatasetResponse) Reset() {
@@ -1774,6 +1786,13 @@ func (x *ReplicateDatasetResponse) GetReplica() *Replica {
 	return nil
 }
 
+func (x *ReplicateDatasetResponse) GetAwaitedDatasets() []string {
+	if x != nil {
+		return x.AwaitedDatasets
+	}
+	return nil
+}
+
 type ReplicatePlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The share's type and retention policy.
@@ -1791,8 +1810,10 @@ type ReplicatePlan struct {
 	PoolKey bool `protobuf:"varint,542,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	// See ManageFinding.unencrypted_below.
 	UnencryptedBelow string `protobuf:"bytes,543,opt,name=unencrypted_below,json=unencryptedBelow,proto3" json:"unencrypted_below,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Unset for a backup. If the access to the dataset is a reason to refuse the request, the plan is a detail of the error.
+	Access        *AccessPlan `protobuf:"bytes,600,opt,name=access,proto3" json:"access,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicatePlan) Reset() {
@@ -1879,6 +1900,13 @@ func (x *ReplicatePlan) GetUnencryptedBelow() string {
 		return x.UnencryptedBelow
 	}
 	return ""
+}
+
+func (x *ReplicatePlan) GetAccess() *AccessPlan {
+	if x != nil {
+		return x.Access
+	}
+	return nil
 }
 
 type UnmanageShareRequest struct {
@@ -4800,7 +4828,9 @@ type PromotionPreview struct {
 	// Why a forced promotion could not complete; empty if it could.
 	ForcedObstacle string `protobuf:"bytes,3,opt,name=forced_obstacle,json=forcedObstacle,proto3" json:"forced_obstacle,omitempty"`
 	// With owner_silent: the consent to exactly its loss. Add a reason, and send it with force.
-	Consent       *Consent `protobuf:"bytes,4,opt,name=consent,proto3" json:"consent,omitempty"`
+	Consent *Consent `protobuf:"bytes,4,opt,name=consent,proto3" json:"consent,omitempty"`
+	// For operators: the bind mounts of the active replica's host that the copy's host lacks.
+	MissingBinds  []*BindMount `protobuf:"bytes,600,rep,name=missing_binds,json=missingBinds,proto3" json:"missing_binds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4859,6 +4889,13 @@ func (x *PromotionPreview) GetForcedObstacle() string {
 func (x *PromotionPreview) GetConsent() *Consent {
 	if x != nil {
 		return x.Consent
+	}
+	return nil
+}
+
+func (x *PromotionPreview) GetMissingBinds() []*BindMount {
+	if x != nil {
+		return x.MissingBinds
 	}
 	return nil
 }
@@ -7973,7 +8010,7 @@ var File_tarn_v1_shares_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\n" +
-	"\x14tarn/v1/shares.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x13tarn/v1/types.proto\"\a\n" +
+	"\x14tarn/v1/shares.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"\a\n" +
 	"\x05Empty\"T\n" +
 	"\n" +
 	"GetRequest\x12\x0e\n" +
@@ -8111,7 +8148,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xaf\x04\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xdf\x04\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -8135,13 +8172,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\rprune_earlier\x18\xde\x02 \x01(\bR\fpruneEarlier\x12\x17\n" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
-	"oneInstant\"\x8c\x02\n" +
+	"oneInstant\x12.\n" +
+	"\x06access\x18\xd8\x04 \x03(\v2\x15.tarn.v1.ClientAccessR\x06access\"\xb8\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
-	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"\xae\x02\n" +
+	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12*\n" +
+	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\xdc\x02\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
@@ -8152,7 +8191,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"oneInstant\x120\n" +
 	"\x14snapshots_one_by_one\x18\x9d\x04 \x01(\bR\x11snapshotsOneByOne\x12\x1a\n" +
 	"\bpool_key\x18\x9e\x04 \x01(\bR\apoolKey\x12,\n" +
-	"\x11unencrypted_below\x18\x9f\x04 \x01(\tR\x10unencryptedBelow\"B\n" +
+	"\x11unencrypted_below\x18\x9f\x04 \x01(\tR\x10unencryptedBelow\x12,\n" +
+	"\x06access\x18\xd8\x04 \x01(\v2\x13.tarn.v1.AccessPlanR\x06access\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +
@@ -8421,12 +8461,13 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x16PromoteReplicaResponse\x12*\n" +
 	"\areplica\x18\x01 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\bR\astarted\x12\x13\n" +
-	"\x05op_id\x18\x03 \x01(\tR\x04opId\"\xbc\x01\n" +
+	"\x05op_id\x18\x03 \x01(\tR\x04opId\"\xf6\x01\n" +
 	"\x10PromotionPreview\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x127\n" +
 	"\fowner_silent\x18\x02 \x01(\v2\x14.tarn.v1.OwnerSilentR\vownerSilent\x12'\n" +
 	"\x0fforced_obstacle\x18\x03 \x01(\tR\x0eforcedObstacle\x12*\n" +
-	"\aconsent\x18\x04 \x01(\v2\x10.tarn.v1.ConsentR\aconsent\"}\n" +
+	"\aconsent\x18\x04 \x01(\v2\x10.tarn.v1.ConsentR\aconsent\x128\n" +
+	"\rmissing_binds\x18\xd8\x04 \x03(\v2\x12.tarn.v1.BindMountR\fmissingBinds\"}\n" +
 	"\x13GetPromotionRequest\x12\x13\n" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x126\n" +
@@ -8977,37 +9018,40 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),           // 125: google.protobuf.Duration
 	(*ManageFinding)(nil),                 // 126: tarn.v1.ManageFinding
 	(*BaseFinding)(nil),                   // 127: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 128: tarn.v1.Share
-	(*AccessRule)(nil),                    // 129: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 130: tarn.v1.Replica
-	(Status)(0),                           // 131: tarn.v1.Status
-	(*FieldViolation)(nil),                // 132: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 133: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 134: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 135: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 136: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 137: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 138: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 139: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 140: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 141: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 142: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 143: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 144: tarn.v1.LockAction
-	(*Lock)(nil),                          // 145: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 146: tarn.v1.UserMessage
-	(*Host)(nil),                          // 147: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 148: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 149: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 150: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 151: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 152: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 153: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 154: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 155: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 156: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 157: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 158: tarn.v1.DivergentDetail
+	(*ClientAccess)(nil),                  // 128: tarn.v1.ClientAccess
+	(*Share)(nil),                         // 129: tarn.v1.Share
+	(*AccessRule)(nil),                    // 130: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 131: tarn.v1.Replica
+	(*AccessPlan)(nil),                    // 132: tarn.v1.AccessPlan
+	(Status)(0),                           // 133: tarn.v1.Status
+	(*FieldViolation)(nil),                // 134: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 135: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 136: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 137: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 138: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 139: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 140: tarn.v1.OwnerSilent
+	(*BindMount)(nil),                     // 141: tarn.v1.BindMount
+	(*Promotion)(nil),                     // 142: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 143: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 144: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 145: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 146: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 147: tarn.v1.LockAction
+	(*Lock)(nil),                          // 148: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 149: tarn.v1.UserMessage
+	(*Host)(nil),                          // 150: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 151: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 152: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 153: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 154: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 155: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 156: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 157: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 158: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 159: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 160: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 161: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -9030,295 +9074,298 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	127, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
 	126, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
 	125, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	19,  // 20: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	21,  // 21: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	128, // 22: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	129, // 23: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	130, // 24: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	18,  // 25: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	0,   // 26: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 27: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	112, // 28: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	128, // 29: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	25,  // 30: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 31: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	113, // 32: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	128, // 33: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	29,  // 34: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	30,  // 35: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	132, // 36: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	31,  // 37: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 38: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	29,  // 39: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	122, // 40: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	114, // 41: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	131, // 42: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	133, // 43: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	134, // 44: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	115, // 45: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	135, // 46: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	135, // 47: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	122, // 48: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
-	49,  // 49: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	52,  // 50: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 51: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
-	3,   // 52: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	122, // 53: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	116, // 54: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	122, // 55: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	51,  // 56: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	50,  // 57: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
-	122, // 58: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
-	136, // 59: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	4,   // 60: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	122, // 61: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 62: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	133, // 63: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	131, // 64: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	130, // 65: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	137, // 66: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	125, // 67: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	130, // 68: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	138, // 69: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	137, // 70: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 71: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 72: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	139, // 73: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	117, // 74: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	122, // 75: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	118, // 76: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 77: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	131, // 78: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	140, // 79: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	141, // 80: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 81: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	142, // 82: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	143, // 83: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	119, // 84: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	144, // 85: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	144, // 86: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 87: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	145, // 88: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	144, // 89: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 90: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	129, // 91: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	143, // 92: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	141, // 93: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	120, // 94: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 95: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	146, // 96: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	125, // 97: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 98: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	122, // 99: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	128, // 100: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	130, // 101: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	140, // 102: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	146, // 103: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	147, // 104: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	125, // 105: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	91,  // 106: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	125, // 107: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	133, // 108: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	148, // 109: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	122, // 110: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	125, // 111: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	149, // 112: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	94,  // 113: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	150, // 114: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 115: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	151, // 116: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 117: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	152, // 118: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	125, // 119: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	153, // 120: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	154, // 121: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	7,   // 122: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	6,   // 123: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	8,   // 124: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	10,  // 125: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	6,   // 126: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	11,  // 127: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	12,  // 128: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	13,  // 129: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	13,  // 130: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	32,  // 131: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	32,  // 132: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	14,  // 133: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	6,   // 134: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	23,  // 135: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	26,  // 136: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	27,  // 137: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	34,  // 138: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	35,  // 139: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	6,   // 140: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	36,  // 141: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	37,  // 142: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	37,  // 143: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	39,  // 144: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	40,  // 145: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	15,  // 146: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	16,  // 147: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	19,  // 148: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	22,  // 149: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	41,  // 150: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	38,  // 151: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	6,   // 152: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	89,  // 153: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	92,  // 154: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	44,  // 155: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	6,   // 156: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	54,  // 157: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	56,  // 158: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	6,   // 159: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	56,  // 160: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
-	59,  // 161: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	60,  // 162: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	62,  // 163: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	6,   // 164: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	41,  // 165: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	42,  // 166: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	63,  // 167: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	17,  // 168: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	64,  // 169: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	39,  // 170: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	40,  // 171: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	53,  // 172: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	45,  // 173: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	46,  // 174: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	47,  // 175: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	103, // 176: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	155, // 177: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	6,   // 178: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	95,  // 179: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	101, // 180: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	102, // 181: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	97,  // 182: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	99,  // 183: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	99,  // 184: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	100, // 185: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	65,  // 186: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	6,   // 187: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	68,  // 188: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	70,  // 189: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	71,  // 190: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	66,  // 191: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	67,  // 192: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	41,  // 193: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	6,   // 194: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	72,  // 195: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	74,  // 196: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	6,   // 197: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	79,  // 198: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	81,  // 199: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	6,   // 200: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	75,  // 201: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	6,   // 202: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	76,  // 203: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	78,  // 204: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	6,   // 205: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	82,  // 206: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	156, // 207: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	82,  // 208: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	6,   // 209: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	84,  // 210: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	6,   // 211: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	86,  // 212: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	121, // 213: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	121, // 214: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	9,   // 215: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	121, // 216: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	5,   // 217: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	121, // 218: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	121, // 219: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	121, // 220: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	121, // 221: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	33,  // 222: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	33,  // 223: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	128, // 224: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	128, // 225: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	24,  // 226: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	128, // 227: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	28,  // 228: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	5,   // 229: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	128, // 230: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	128, // 231: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	128, // 232: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	128, // 233: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	128, // 234: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	128, // 235: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	128, // 236: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	128, // 237: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	18,  // 238: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	20,  // 239: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	128, // 240: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	128, // 241: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	128, // 242: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	43,  // 243: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	90,  // 244: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	93,  // 245: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	130, // 246: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	130, // 247: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	55,  // 248: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	57,  // 249: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	58,  // 250: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	5,   // 251: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
-	139, // 252: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	61,  // 253: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	130, // 254: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	130, // 255: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	130, // 256: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	130, // 257: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	5,   // 258: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	18,  // 259: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	130, // 260: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	130, // 261: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	130, // 262: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	130, // 263: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	130, // 264: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	130, // 265: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	48,  // 266: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	104, // 267: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	157, // 268: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	43,  // 269: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	96,  // 270: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	158, // 271: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	151, // 272: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	98,  // 273: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	130, // 274: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	128, // 275: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	152, // 276: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	140, // 277: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	140, // 278: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	69,  // 279: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	140, // 280: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	5,   // 281: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	140, // 282: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	140, // 283: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	140, // 284: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	142, // 285: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	73,  // 286: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	129, // 287: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	129, // 288: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	80,  // 289: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	129, // 290: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	5,   // 291: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	145, // 292: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	145, // 293: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	77,  // 294: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	145, // 295: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	5,   // 296: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	83,  // 297: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	83,  // 298: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	5,   // 299: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	146, // 300: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	85,  // 301: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	5,   // 302: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	87,  // 303: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	213, // [213:304] is the sub-list for method output_type
-	122, // [122:213] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	128, // 20: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
+	19,  // 21: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	21,  // 22: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	129, // 23: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	130, // 24: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	131, // 25: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	18,  // 26: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	132, // 27: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
+	0,   // 28: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	133, // 29: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	112, // 30: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	129, // 31: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	25,  // 32: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 33: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	113, // 34: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	129, // 35: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	29,  // 36: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	30,  // 37: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	134, // 38: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	31,  // 39: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 40: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	29,  // 41: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	122, // 42: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	114, // 43: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	133, // 44: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	135, // 45: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	136, // 46: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	115, // 47: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	137, // 48: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	137, // 49: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	122, // 50: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	49,  // 51: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	52,  // 52: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 53: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
+	3,   // 54: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	122, // 55: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	116, // 56: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	122, // 57: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	51,  // 58: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	50,  // 59: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	122, // 60: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	138, // 61: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	4,   // 62: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	122, // 63: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 64: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	135, // 65: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	133, // 66: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	131, // 67: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	139, // 68: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	125, // 69: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	131, // 70: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	140, // 71: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	139, // 72: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	141, // 73: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
+	0,   // 74: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 75: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	142, // 76: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	117, // 77: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	122, // 78: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	118, // 79: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 80: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	133, // 81: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	143, // 82: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	144, // 83: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 84: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	145, // 85: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	146, // 86: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	119, // 87: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	147, // 88: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	147, // 89: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 90: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	148, // 91: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	147, // 92: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 93: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	130, // 94: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	146, // 95: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	144, // 96: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	120, // 97: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 98: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	149, // 99: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	125, // 100: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 101: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	122, // 102: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	129, // 103: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	131, // 104: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	143, // 105: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	149, // 106: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	150, // 107: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	125, // 108: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	91,  // 109: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	125, // 110: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	135, // 111: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	151, // 112: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	122, // 113: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	125, // 114: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	152, // 115: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	94,  // 116: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	153, // 117: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 118: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	154, // 119: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 120: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	155, // 121: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	125, // 122: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	156, // 123: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	157, // 124: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	7,   // 125: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	6,   // 126: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	8,   // 127: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	10,  // 128: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	6,   // 129: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	11,  // 130: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	12,  // 131: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	13,  // 132: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	13,  // 133: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	32,  // 134: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	32,  // 135: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	14,  // 136: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	6,   // 137: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	23,  // 138: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	26,  // 139: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	27,  // 140: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	34,  // 141: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	35,  // 142: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	6,   // 143: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	36,  // 144: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	37,  // 145: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	37,  // 146: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	39,  // 147: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	40,  // 148: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	15,  // 149: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	16,  // 150: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	19,  // 151: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	22,  // 152: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	41,  // 153: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	38,  // 154: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	6,   // 155: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	89,  // 156: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	92,  // 157: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	44,  // 158: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	6,   // 159: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	54,  // 160: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	56,  // 161: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	6,   // 162: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	56,  // 163: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
+	59,  // 164: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	60,  // 165: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	62,  // 166: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	6,   // 167: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	41,  // 168: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	42,  // 169: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	63,  // 170: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	17,  // 171: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	64,  // 172: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	39,  // 173: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	40,  // 174: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	53,  // 175: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	45,  // 176: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	46,  // 177: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	47,  // 178: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	103, // 179: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	158, // 180: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 181: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	95,  // 182: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	101, // 183: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	102, // 184: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	97,  // 185: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	99,  // 186: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	99,  // 187: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 188: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	65,  // 189: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 190: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	68,  // 191: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	70,  // 192: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	71,  // 193: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	66,  // 194: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	67,  // 195: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	41,  // 196: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 197: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	72,  // 198: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	74,  // 199: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 200: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	79,  // 201: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	81,  // 202: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 203: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	75,  // 204: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 205: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	76,  // 206: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	78,  // 207: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 208: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	82,  // 209: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	159, // 210: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	82,  // 211: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 212: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	84,  // 213: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 214: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	86,  // 215: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	121, // 216: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	121, // 217: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 218: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	121, // 219: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 220: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	121, // 221: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	121, // 222: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	121, // 223: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	121, // 224: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	33,  // 225: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	33,  // 226: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	129, // 227: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	129, // 228: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	24,  // 229: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	129, // 230: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	28,  // 231: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 232: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	129, // 233: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	129, // 234: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	129, // 235: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	129, // 236: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	129, // 237: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	129, // 238: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	129, // 239: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	129, // 240: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	18,  // 241: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	20,  // 242: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	129, // 243: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	129, // 244: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	129, // 245: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	43,  // 246: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	90,  // 247: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	93,  // 248: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	131, // 249: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	131, // 250: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	55,  // 251: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	57,  // 252: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	58,  // 253: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 254: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	142, // 255: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	61,  // 256: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	131, // 257: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	131, // 258: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	131, // 259: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	131, // 260: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 261: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 262: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	131, // 263: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	131, // 264: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	131, // 265: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	131, // 266: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	131, // 267: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	131, // 268: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	48,  // 269: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	104, // 270: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	160, // 271: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	43,  // 272: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	96,  // 273: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	161, // 274: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	154, // 275: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	98,  // 276: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	131, // 277: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	129, // 278: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	155, // 279: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	143, // 280: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	143, // 281: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	69,  // 282: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	143, // 283: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 284: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	143, // 285: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	143, // 286: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	143, // 287: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	145, // 288: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	73,  // 289: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	130, // 290: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	130, // 291: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	80,  // 292: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	130, // 293: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 294: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	148, // 295: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	148, // 296: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	77,  // 297: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	148, // 298: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 299: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	83,  // 300: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	83,  // 301: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 302: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	149, // 303: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	85,  // 304: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 305: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	87,  // 306: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	216, // [216:307] is the sub-list for method output_type
+	125, // [125:216] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -9327,6 +9374,7 @@ func file_tarn_v1_shares_proto_init() {
 		return
 	}
 	file_tarn_v1_types_proto_init()
+	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[21].OneofWrappers = []any{}

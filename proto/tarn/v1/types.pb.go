@@ -2792,7 +2792,9 @@ type WantedCopy struct {
 	NoHistory    bool     `protobuf:"varint,6,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
 	PruneEarlier bool     `protobuf:"varint,7,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
 	// The share's policy in the plan. prune_earlier holds only for the two policies here.
-	Keep          string `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`
+	Keep string `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`
+	// If it is set, it includes allow.
+	Access        []*ClientAccess `protobuf:"bytes,600,rep,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2881,6 +2883,13 @@ func (x *WantedCopy) GetKeep() string {
 		return x.Keep
 	}
 	return ""
+}
+
+func (x *WantedCopy) GetAccess() []*ClientAccess {
+	if x != nil {
+		return x.Access
+	}
+	return nil
 }
 
 // Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
@@ -6849,8 +6858,12 @@ type ManageFinding struct {
 	PoolKey bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	// The encrypted dataset below which the copy would be stored without encryption.
 	UnencryptedBelow string `protobuf:"bytes,541,opt,name=unencrypted_below,json=unencryptedBelow,proto3" json:"unencrypted_below,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Unset for a backup, and if the host is too old to say.
+	Ways *Ways `protobuf:"bytes,600,opt,name=ways,proto3" json:"ways,omitempty"`
+	// The obstacle is about ways.exports, and there is no other.
+	OnlyExports   bool `protobuf:"varint,601,opt,name=only_exports,json=onlyExports,proto3" json:"only_exports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
@@ -7112,6 +7125,20 @@ func (x *ManageFinding) GetUnencryptedBelow() string {
 		return x.UnencryptedBelow
 	}
 	return ""
+}
+
+func (x *ManageFinding) GetWays() *Ways {
+	if x != nil {
+		return x.Ways
+	}
+	return nil
+}
+
+func (x *ManageFinding) GetOnlyExports() bool {
+	if x != nil {
+		return x.OnlyExports
+	}
+	return false
 }
 
 // BaseFinding describes how replication from a source to an existing copy would continue.
@@ -12159,7 +12186,7 @@ var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
+	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12tarn/v1/ways.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
 	"\tShareType\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -12255,7 +12282,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x88\x02\n" +
 	"\n" +
 	"WantedCopy\x12\x17\n" +
 	"\ato_host\x18\x01 \x01(\tR\x06toHost\x12\x14\n" +
@@ -12266,7 +12293,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"no_history\x18\x06 \x01(\bR\tnoHistory\x12#\n" +
 	"\rprune_earlier\x18\a \x01(\bR\fpruneEarlier\x12\x12\n" +
-	"\x04keep\x18\b \x01(\tR\x04keep\"\xad\x01\n" +
+	"\x04keep\x18\b \x01(\tR\x04keep\x12.\n" +
+	"\x06access\x18\xd8\x04 \x03(\v2\x15.tarn.v1.ClientAccessR\x06access\"\xad\x01\n" +
 	"\x06Mirror\x12)\n" +
 	"\x05slots\x18\x01 \x03(\v2\x13.tarn.v1.MirrorSlotR\x05slots\x12\x16\n" +
 	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12\x1a\n" +
@@ -12671,7 +12699,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xb6\t\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xfe\t\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -12711,7 +12739,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10unsent_snapshots\x18\xc3\x03 \x01(\x05R\x0funsentSnapshots\x12*\n" +
 	"\x11taken_by_share_id\x18\xe0\x03 \x01(\tR\x0etakenByShareId\x12\x1a\n" +
 	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\x12,\n" +
-	"\x11unencrypted_below\x18\x9d\x04 \x01(\tR\x10unencryptedBelowB\x15\n" +
+	"\x11unencrypted_below\x18\x9d\x04 \x01(\tR\x10unencryptedBelow\x12\"\n" +
+	"\x04ways\x18\xd8\x04 \x01(\v2\r.tarn.v1.WaysR\x04ways\x12\"\n" +
+	"\fonly_exports\x18\xd9\x04 \x01(\bR\vonlyExportsB\x15\n" +
 	"\x13_expiring_snapshots\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -13674,7 +13704,9 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	nil,                           // 138: tarn.v1.RecordedDataset.PropertiesEntry
 	(*timestamppb.Timestamp)(nil), // 139: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 140: google.protobuf.Duration
-	(*PlannedMove)(nil),           // 141: tarn.v1.PlannedMove
+	(*ClientAccess)(nil),          // 141: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 142: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 143: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
 	124, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
@@ -13703,218 +13735,220 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	139, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	34,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	113, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	36,  // 26: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 27: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	139, // 28: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	39,  // 29: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	54,  // 30: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	139, // 31: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	40,  // 32: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	139, // 33: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 34: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 35: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 36: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	139, // 37: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 38: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 39: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 40: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	49,  // 41: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	50,  // 42: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	139, // 43: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	48,  // 44: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	46,  // 45: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	45,  // 46: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	139, // 47: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	44,  // 48: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	47,  // 49: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	25,  // 50: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	109, // 51: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	122, // 52: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	139, // 53: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	65,  // 54: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	139, // 55: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	139, // 56: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	139, // 57: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	49,  // 58: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	45,  // 59: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 60: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	139, // 61: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 62: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 63: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 64: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	139, // 65: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	139, // 66: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	140, // 67: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	139, // 68: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	140, // 69: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	52,  // 70: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	139, // 71: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	140, // 72: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	139, // 73: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	50,  // 74: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	64,  // 75: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 76: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 77: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 78: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	139, // 79: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 80: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	127, // 81: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	70,  // 82: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	75,  // 83: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	139, // 84: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 85: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	64,  // 86: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	56,  // 87: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	98,  // 88: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	139, // 89: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	55,  // 90: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	107, // 91: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	54,  // 92: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	117, // 93: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	119, // 94: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	120, // 95: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	121, // 96: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	108, // 97: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	139, // 98: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 99: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 100: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 101: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	139, // 102: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	140, // 103: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	57,  // 104: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 105: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	139, // 106: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 107: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 108: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	39,  // 109: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	105, // 110: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 111: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	140, // 112: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	140, // 113: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 114: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	139, // 115: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	60,  // 116: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	139, // 117: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	140, // 118: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	140, // 119: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	139, // 120: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 121: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	139, // 122: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	61,  // 123: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	139, // 124: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	62,  // 125: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	139, // 126: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	139, // 127: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 128: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 129: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	139, // 130: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	64,  // 131: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	67,  // 132: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	139, // 133: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	139, // 134: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	139, // 135: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	104, // 136: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	139, // 137: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	139, // 138: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	139, // 139: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 140: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 141: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	139, // 142: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	139, // 143: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 144: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 145: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 146: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 147: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	139, // 148: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	139, // 149: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 150: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	129, // 151: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	139, // 152: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	139, // 153: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 154: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	130, // 155: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	139, // 156: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	81,  // 157: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 158: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 159: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 160: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	139, // 161: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	139, // 162: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	131, // 163: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	65,  // 164: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	139, // 165: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 166: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	139, // 167: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	76,  // 168: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	139, // 169: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	80,  // 170: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	79,  // 171: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	141, // 172: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	139, // 173: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	117, // 174: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	78,  // 175: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 176: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	132, // 177: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	139, // 178: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	133, // 179: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	139, // 180: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	139, // 181: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	140, // 182: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	140, // 183: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 184: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	140, // 185: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 186: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	78,  // 187: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	91,  // 188: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	134, // 189: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	139, // 190: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	139, // 191: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	139, // 192: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	139, // 193: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	140, // 194: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	139, // 195: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	24,  // 196: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	139, // 197: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	139, // 198: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 199: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 200: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	100, // 201: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 202: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	139, // 203: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 204: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 205: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 206: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 207: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	139, // 208: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	103, // 209: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	135, // 210: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	106, // 211: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	136, // 212: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	103, // 213: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	105, // 214: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	140, // 215: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	139, // 216: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	108, // 217: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	139, // 218: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	102, // 219: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	137, // 220: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 221: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	139, // 222: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	138, // 223: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	115, // 224: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	109, // 225: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	139, // 226: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 227: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	139, // 228: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	139, // 229: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	139, // 230: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	140, // 231: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 232: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	233, // [233:233] is the sub-list for method output_type
-	233, // [233:233] is the sub-list for method input_type
-	233, // [233:233] is the sub-list for extension type_name
-	233, // [233:233] is the sub-list for extension extendee
-	0,   // [0:233] is the sub-list for field type_name
+	141, // 26: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	36,  // 27: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 28: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	139, // 29: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	39,  // 30: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	54,  // 31: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	139, // 32: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	40,  // 33: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	139, // 34: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 35: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 36: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 37: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	139, // 38: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 39: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 40: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 41: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	49,  // 42: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	50,  // 43: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	139, // 44: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	48,  // 45: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	46,  // 46: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	45,  // 47: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	139, // 48: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	44,  // 49: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	47,  // 50: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	25,  // 51: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	109, // 52: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	122, // 53: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	139, // 54: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	65,  // 55: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	139, // 56: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	139, // 57: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	139, // 58: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	49,  // 59: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	45,  // 60: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 61: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	139, // 62: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 63: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 64: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 65: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	139, // 66: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	139, // 67: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	140, // 68: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	139, // 69: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	140, // 70: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	52,  // 71: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	139, // 72: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	140, // 73: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	139, // 74: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	50,  // 75: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	64,  // 76: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 77: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 78: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	139, // 79: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	139, // 80: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 81: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	127, // 82: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	70,  // 83: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	75,  // 84: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	139, // 85: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 86: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	64,  // 87: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	56,  // 88: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	98,  // 89: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	139, // 90: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	55,  // 91: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	107, // 92: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	54,  // 93: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	117, // 94: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	119, // 95: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	120, // 96: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	121, // 97: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	108, // 98: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	139, // 99: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 100: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 101: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	139, // 102: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	139, // 103: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	140, // 104: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	57,  // 105: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 106: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	139, // 107: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 108: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 109: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	39,  // 110: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	105, // 111: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 112: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	140, // 113: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	140, // 114: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 115: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	139, // 116: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	60,  // 117: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	139, // 118: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	140, // 119: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	140, // 120: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	139, // 121: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 122: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	139, // 123: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	61,  // 124: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	139, // 125: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	62,  // 126: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	139, // 127: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	139, // 128: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 129: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 130: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	139, // 131: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	64,  // 132: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	67,  // 133: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	139, // 134: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	139, // 135: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	139, // 136: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	104, // 137: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	142, // 138: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	139, // 139: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	139, // 140: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	139, // 141: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 142: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	128, // 143: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	139, // 144: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	139, // 145: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 146: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 147: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 148: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 149: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	139, // 150: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	139, // 151: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 152: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	129, // 153: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	139, // 154: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	139, // 155: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 156: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	130, // 157: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	139, // 158: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	81,  // 159: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 160: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 161: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 162: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	139, // 163: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	139, // 164: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 165: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	65,  // 166: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	139, // 167: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 168: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	139, // 169: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	76,  // 170: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	139, // 171: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	80,  // 172: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	79,  // 173: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	143, // 174: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	139, // 175: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	117, // 176: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	78,  // 177: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 178: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	132, // 179: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	139, // 180: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	133, // 181: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	139, // 182: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	139, // 183: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	140, // 184: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	140, // 185: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 186: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	140, // 187: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 188: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	78,  // 189: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	91,  // 190: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	134, // 191: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	139, // 192: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	139, // 193: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	139, // 194: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	139, // 195: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	140, // 196: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	139, // 197: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	24,  // 198: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	139, // 199: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	139, // 200: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	139, // 201: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 202: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	100, // 203: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 204: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	139, // 205: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 206: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 207: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 208: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 209: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	139, // 210: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	103, // 211: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	135, // 212: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	106, // 213: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	136, // 214: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	103, // 215: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	105, // 216: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	140, // 217: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	139, // 218: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	108, // 219: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	139, // 220: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	102, // 221: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	137, // 222: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 223: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	139, // 224: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	138, // 225: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	115, // 226: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	109, // 227: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	139, // 228: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 229: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	139, // 230: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	139, // 231: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	139, // 232: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	140, // 233: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 234: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	235, // [235:235] is the sub-list for method output_type
+	235, // [235:235] is the sub-list for method input_type
+	235, // [235:235] is the sub-list for extension type_name
+	235, // [235:235] is the sub-list for extension extendee
+	0,   // [0:235] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13922,6 +13956,7 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
+	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
 	file_tarn_v1_types_proto_msgTypes[36].OneofWrappers = []any{}
 	file_tarn_v1_types_proto_msgTypes[38].OneofWrappers = []any{}

@@ -1,0 +1,115 @@
+package inquiry
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"tarn/agent/conf"
+	"tarn/agent/hostparts"
+	"tarn/agent/tree"
+	"tarn/agent/ways"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// addWays adds the ways to the datasets of an adoption that has no other obstacle.
+func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) error {
+	server, err := ways.Read(hostparts.KernelConfig(e.Host))
+	if err != nil {
+		return err
+	}
+	c, err := e.candidates(ctx, q, found)
+	if err != nil {
+		return fmt.Errorf("look for exports: %w", err)
+	}
+	datasets := wayDatasets(c)
+	w := server.To(datasets, nil)
+	if q.GetSecondary() && q.GetPath() != "" && !found.GetContainer() && q.GetPath() != found.GetMountpoint() {
+		w.Exports = append(w.Exports, server.To([]ways.Dataset{{Name: q.GetDataset(), Mountpoint: q.GetPath()}}, nil).GetExports()...)
+	}
+	w.KernelServer, w.AnyPort = e.Host.Export.Server == conf.ExportKernel, e.Host.Export.AnyPort
+	if !q.GetSecondary() {
+		w.Members, w.Waiting, w.ProxmoxDisks = c.Members, c.Waiting, proxmoxDisks(c.Members)
+		ways.AddPrefixes(ctx, w.GetExports(), net.DefaultResolver.LookupNetIP)
+		w.Containers, _ = hostparts.OpenTargets(e.Host).Unbound(ctx, "", mountpointsOf(datasets)) // a promotion looks again
+	}
+	ways.FitReport(w)
+	// Unrelated datasets may lie below the container of a copy.
+	if found.Ways = w; w.GetKernelServer() && !(q.GetSecondary() && found.GetContainer()) {
+		found.Obstacle = exportObstacle(w.GetExports())
+		found.OnlyExports = found.GetObstacle() != ""
+	}
+	return nil
+}
+
+// candidates returns the datasets of an adoption. Each dataset in the tree of a copy may become one.
+func (e *Examiner) candidates(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) (c tree.Candidates, err error) {
+	root := q.GetDataset()
+	if q.GetTree() != nil && !q.GetSecondary() {
+		return e.TreeCandidates(ctx, root, found.GetContainer(), q)
+	}
+	if c.Datasets, err = e.Storage.Datasets(ctx, root); err != nil {
+		return c, zfs.Ignore(err, zfs.ErrNotExist)
+	}
+	for i, d := range c.Datasets {
+		if d.Name != root || !found.GetContainer() {
+			c.Members = append(c.Members, d.Name)
+		}
+		if d.Name == root && !q.GetSecondary() { // it may have mountpoint=legacy
+			c.Datasets[i].Mountpoint = cmp.Or(d.Mountpoint, found.GetPath())
+		}
+	}
+	c.Properties, err = e.PoolOf(root).Exports(ctx, root)
+	return c, err
+}
+
+func wayDatasets(c tree.Candidates) (all []ways.Dataset) {
+	copied := map[string]bool{}
+	for _, name := range slices.Concat(c.Members, c.Waiting) {
+		copied[name] = true
+	}
+	for _, d := range c.Datasets {
+		if !d.Volume {
+			all = append(all, ways.Dataset{Name: d.Name, Mountpoint: d.Mountpoint, Properties: c.Properties[d.Name], LeftOut: !copied[d.Name]})
+		}
+	}
+	return all
+}
+
+func mountpointsOf(datasets []ways.Dataset) (dirs []string) {
+	for _, d := range datasets {
+		if !d.LeftOut && d.Mountpoint != "" {
+			dirs = append(dirs, d.Mountpoint)
+		}
+	}
+	return dirs
+}
+
+// exportObstacle names the first export that a person has to end, or returns "". tarn itself switches off the properties
+// of its datasets.
+func exportObstacle(exports []*tarnv1.ForeignExport) string {
+	for _, e := range exports {
+		if e.GetHolder() == "" || e.GetReach() == tarnv1.ExportReach_EXPORT_REACH_CROSSMNT {
+			text := display.Export(e) + ": " + display.WholeExportRemedy(e)
+			return strings.ToValidUTF8(text[:min(len(text), tree.LongestObstacle)], "")
+		}
+	}
+	return ""
+}
+
+// proxmoxDisks returns the datasets that Proxmox mounts when it starts a container.
+func proxmoxDisks(datasets []string) []string {
+	if _, err := os.Stat("/etc/pve"); err != nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(datasets), func(name string) bool {
+		return !strings.HasPrefix(path.Base(name), "subvol-") && !strings.HasPrefix(path.Base(name), "basevol-")
+	})
+}

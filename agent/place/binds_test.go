@@ -1,0 +1,142 @@
+package place
+
+import (
+	"context"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/internal/mounts"
+	"tarn/zfs"
+	"tarn/zfs/zfstest/realzfs"
+)
+
+// bindRig is a replica on a real pool, and a directory for its bind mounts.
+type bindRig struct {
+	*testing.T
+	store              *Store
+	engine             *zfs.Host
+	dataset, home, out string
+}
+
+func newBindRig(t *testing.T) *bindRig {
+	pool := realzfs.NewPool(t, 128)
+	e, err := zfs.New(zfs.Config{Pools: []string{pool.Name}})
+	must(t, err)
+	r := &bindRig{T: t, engine: e, dataset: pool.Name + "/media", home: pool.Dir + "/media", out: t.TempDir()}
+	must(t, unix.Mount("none", r.out, "tmpfs", 0, ""))
+	t.Cleanup(func() { must(t, unix.Unmount(r.out, unix.MNT_DETACH)) })
+	r.store, err = Open(Config{
+		Dir: t.TempDir(), Engine: e, Bases: map[string]string{pool.Name + "/tarn": pool.Dir + "/tarn"}, Fstab: r.out + "/fstab",
+		Unsealed: func(dir string, err error) { t.Logf("%s: %v", dir, err) },
+	})
+	must(t, err, e.Create(t.Context(), r.dataset, nil, false), e.Mount(t.Context(), r.dataset))
+	must(t, r.store.Claim(t.Context(), Place{Replica: "r", Dataset: r.dataset, Path: r.home}), os.Mkdir(r.home+"/films", 0o755), os.WriteFile(r.home+"/films/a", nil, 0o644))
+	t.Cleanup(func() { must(t, r.store.Release(context.Background(), "r")) })
+	return r
+}
+
+func (r *bindRig) bind(source, name string) string {
+	dir := r.out + "/" + name
+	must(r.T, os.Mkdir(dir, 0o755), unix.Mount(r.home+source, dir, "", unix.MS_BIND, ""))
+	return dir
+}
+
+func (r *bindRig) tend(event BindEvent) []Bind {
+	r.Helper()
+	all, err := r.store.TendBinds(r.Context(), event, "r")
+	must(r.T, err)
+	return all
+}
+
+func (r *bindRig) unmount() {
+	r.tend(Unbind)
+	must(r.T, r.engine.Unmount(r.Context(), r.dataset, false))
+}
+
+func (r *bindRig) mount() []Bind {
+	must(r.T, r.engine.Mount(r.Context(), r.dataset))
+	return r.tend(Rebind)
+}
+
+// expect checks a directory: "rw" or "ro" for a mount of the dataset, and otherwise "sealed" or "open".
+func (r *bindRig) expect(dir, want string) {
+	r.Helper()
+	table, err := mounts.Read()
+	got := "sealed"
+	if m, _ := table.At(dir); m.Source == r.dataset {
+		got, _, _ = strings.Cut(m.Options, ",")
+	} else if os.Mkdir(dir+"/probe", 0o700) == nil {
+		got, err = "open", os.Remove(dir+"/probe")
+	}
+	if err != nil || got != want {
+		r.Errorf("%s is %s, want %s: %v", dir, got, want, err)
+	}
+}
+
+func TestBindMountsComeBackWithTheirDataset(t *testing.T) {
+	r := newBindRig(t)
+	whole, films := r.bind("", "whole"), r.bind("/films", "films")
+	must(t, unix.Mount("", films, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
+	r.unmount()
+	r.tend(Routine)
+	r.expect(whole, "sealed")
+	r.expect(films, "sealed")
+
+	var err error
+	r.store, err = Open(r.store.cfg)
+	must(t, err)
+	r.mount()
+	r.expect(whole, "rw")
+	r.expect(films, "ro")
+	_, err = os.Stat(films + "/a")
+	must(t, err)
+
+	must(t, SealBinds(r.store.cfg.Dir, "r"), zfs.Fence(t.Context(), r.dataset))
+	r.expect(whole, "sealed")
+	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "on"}))
+	r.mount() // as a copy
+	r.expect(whole, "ro")
+	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "off"}))
+	r.tend(Routine)
+	r.expect(whole, "rw")
+	r.expect(films, "ro")
+
+	must(t, unix.Unmount(whole, 0))
+	r.expect(whole, "open")
+	r.tend(Routine)
+	r.store.binds.missing[whole] = time.Now().Add(-forgetAfter)
+	r.tend(Routine)
+	r.unmount()
+	r.expect(whole, "open") // a person has removed it
+	must(t, r.engine.Mount(t.Context(), r.dataset), ReturnBinds(r.store.cfg.Dir))
+	r.expect(films, "ro")
+	must(t, unix.Unmount(films, 0))
+	r.expect(films, "open")
+}
+
+func TestBindMountFollowsNoLinkAndHidesNothing(t *testing.T) {
+	r := newBindRig(t)
+	films, reused, used := r.bind("/films", "films"), r.bind("", "reused"), r.out+"/used"
+	must(t, os.MkdirAll(used, 0o755), os.WriteFile(used+"/written", nil, 0o600), os.WriteFile(r.out+"/fstab", []byte(r.home+" "+used+" none bind,ro\n"), 0o600))
+	r.tend(Unbind)
+	must(t, os.Rename(r.home+"/films", r.home+"/moved"), os.Symlink("/etc", r.home+"/films"), unix.Mount("none", reused, "tmpfs", 0, ""))
+	if all := r.tend(Rebind); len(all) != 2 || !strings.Contains(all[0].Error, "symbolic link") || !strings.Contains(all[1].Error, "would hide") {
+		t.Errorf("got %+v", all)
+	}
+	r.expect(films, "sealed")
+	r.expect(reused, "open")
+
+	must(t, os.Remove(r.home+"/films"), os.Rename(r.home+"/moved", r.home+"/films"), os.Remove(used+"/written"))
+	r.tend(Routine)
+	r.expect(films, "rw")
+	r.expect(used, "ro")
+	r.unmount()
+	if all := r.tend(ForgetBinds); len(all) > 0 {
+		t.Errorf("%+v remain", all)
+	}
+	r.expect(films, "open")
+}

@@ -1,0 +1,179 @@
+package place
+
+import (
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/internal/mounts"
+)
+
+// tending is one call of TendBinds.
+type tending struct {
+	*Store
+	event   BindEvent
+	replica string
+	all     map[string]Bind
+	table   mounts.Table
+	mounted map[string]replicaMounts
+}
+
+func (t *tending) run(fstab []mounts.FstabLine) {
+	maps.DeleteFunc(t.binds.leaving, func(id string, at time.Time) bool {
+		return time.Since(at) > unmountTime || id == t.replica && t.event != Routine
+	})
+	if t.event == Unbind {
+		t.binds.leaving[t.replica] = time.Now()
+	}
+	t.followFstab(fstab)
+	for id, m := range t.mounted {
+		for _, mount := range m.madeByHand(t.table) {
+			t.note(id, m, mount)
+		}
+	}
+	for _, b := range sortedBinds(t.all) {
+		t.tend(b)
+	}
+}
+
+// note records a bind mount that is there.
+func (t *tending) note(replica string, m replicaMounts, mount mounts.Mount) {
+	b, known := t.all[mount.Dir]
+	if !known || b.Replica != replica || b.Inside != mount.Root {
+		b = Bind{Replica: replica, Dataset: m.dataset, Dir: mount.Dir, Home: m.home, Inside: mount.Root, Options: mount.Options}
+	}
+	if !b.InFstab && !b.Lowered && m.writable() {
+		b.Options = mount.Options
+	}
+	b.Recursive = b.Recursive || slices.ContainsFunc(t.table, func(inner mounts.Mount) bool { return inner.Parent == mount.ID })
+	t.all[b.Dir] = b
+}
+
+// followFstab records the bind mounts that a boot would have made, had their datasets been mounted then.
+func (t *tending) followFstab(fstab []mounts.FstabLine) {
+	listed := map[string]bool{}
+	for _, line := range fstab {
+		id, m := t.replicaAt(line)
+		if id == "" {
+			continue
+		}
+		b, known := t.all[line.Dir]
+		b.Replica, b.Dataset, b.Dir, b.Home, b.Inside = id, m.dataset, line.Dir, m.home, path.Join("/", strings.TrimPrefix(line.Source, m.home))
+		b.InFstab, b.Options, b.Recursive = true, strings.Join(line.Options, ","), line.Has("rbind")
+		if listed[b.Dir] = true; known || m.has(b.Dir) || !m.isMounted() || t.mounts(id) {
+			t.all[b.Dir] = b // otherwise a person has unmounted it
+		}
+	}
+	for dir, b := range t.all {
+		if b.InFstab && !listed[dir] {
+			b.InFstab = false
+			if t.all[dir] = b; !t.mounted[b.Replica].has(dir) {
+				t.forget(b)
+			}
+		}
+	}
+}
+
+// replicaAt returns the replica of which a line makes a bind mount, or "".
+func (t *tending) replicaAt(line mounts.FstabLine) (id string, found replicaMounts) {
+	if !line.BindsAtBoot() {
+		return "", found
+	}
+	for other, m := range t.mounted {
+		if m.home != "" && within(line.Source, m.home) && len(m.home) > len(found.home) {
+			id, found = other, m
+		}
+	}
+	if line.Dir == found.home || slices.ContainsFunc(t.table, func(inner mounts.Mount) bool {
+		return within(line.Source, inner.Dir) && len(inner.Dir) > len(found.home) // it is of another file system
+	}) {
+		return "", found
+	}
+	return id, found
+}
+
+// mounts reports whether the event is the mount of a replica.
+func (t *tending) mounts(replica string) bool { return t.event == Rebind && t.replica == replica }
+
+// tend makes the record of one bind mount and the mount agree.
+func (t *tending) tend(b Bind) {
+	m := t.mounted[b.Replica]
+	_, leaves := t.binds.leaving[b.Replica]
+	if b.InReplica = t.liesInReplica(b.Dir); m.home != "" {
+		b.Dataset, b.Home = m.dataset, m.home
+	}
+	switch here := m.has(b.Dir); {
+	case t.event == ForgetBinds && t.replica == b.Replica:
+		if !here && b.Away && m.isMounted() {
+			_ = b.mount(t.table, m.own) // it is tarn's no longer, and has no record for an error
+		}
+		t.forget(b)
+	case leaves || !m.isMounted():
+		t.markAway(b)
+	case here:
+		t.markBack(b, b.adjust(t.table, m.own, b.Away || t.mounts(b.Replica)))
+	case b.Away || t.mounts(b.Replica):
+		t.restore(b, m)
+	case t.binds.missing[b.Dir].IsZero():
+		t.binds.missing[b.Dir] = time.Now()
+	case time.Since(t.binds.missing[b.Dir]) >= forgetAfter:
+		t.forget(b)
+	}
+}
+
+func (t *tending) restore(b Bind, m replicaMounts) {
+	switch err := b.mount(t.table, m.own); {
+	case errors.Is(err, errDirReused):
+		t.forget(b)
+	case err != nil:
+		if t.markAway(b); errors.Is(err, errHidesFiles) {
+			t.unseal(t.all[b.Dir]) // so that a person can move them
+		}
+		b.Away, b.Error = true, err.Error()
+		t.all[b.Dir] = b
+	default:
+		t.markBack(b, !m.writable())
+	}
+}
+
+func (t *tending) markAway(b Bind) {
+	if (!b.Away || b.Error != "") && t.cfg.Unsealed != nil && !b.InReplica {
+		if err := sealExisting(b.Dir); err != nil {
+			t.cfg.Unsealed(b.Dir, err)
+		}
+	}
+	b.Away, b.Error = true, ""
+	t.all[b.Dir] = b
+	delete(t.binds.missing, b.Dir)
+}
+
+func (t *tending) markBack(b Bind, lowered bool) {
+	t.unseal(b)
+	b.Away, b.Error, b.Seen, b.Lowered = false, "", true, lowered
+	t.all[b.Dir] = b
+	delete(t.binds.missing, b.Dir)
+}
+
+func (t *tending) forget(b Bind) {
+	t.unseal(b)
+	delete(t.all, b.Dir)
+	delete(t.binds.missing, b.Dir)
+}
+
+func (t *tending) unseal(b Bind) {
+	if !b.InReplica && (b.Away || t.mounts(b.Replica)) { // a fence seals, too
+		_ = Seal(b.Dir, false) // the directory may be gone, or its file system may have no such flag
+	}
+}
+
+func (t *tending) liesInReplica(dir string) bool {
+	for _, m := range t.mounted {
+		if m.home != "" && within(dir, m.home) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,98 @@
+package ways
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"tarn/agent/place"
+	"tarn/internal/loop"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// tendPatience is how long a worker waits for root. A mount call hangs with its pool.
+const tendPatience = 5 * time.Second
+
+// Tender is root's record of bind mounts; see place.Store.TendBinds.
+type Tender interface {
+	TendBinds(ctx context.Context, event place.BindEvent, replica string) ([]place.Bind, error)
+}
+
+// Binds tells root when a replica that has bind mounts is unmounted or mounted. It is safe for concurrent use. A nil
+// Binds does nothing.
+type Binds struct {
+	root  Tender
+	log   *slog.Logger
+	turn  loop.Turn
+	known atomic.Pointer[[]place.Bind]
+}
+
+// NewBinds starts nothing.
+func NewBinds(root Tender, log *slog.Logger) *Binds {
+	return &Binds{root: root, log: log, turn: loop.NewTurn()}
+}
+
+// Tell passes an event on if the replica has bind mounts. The Watch makes up for a failure, or reports it.
+func (b *Binds) Tell(ctx context.Context, event place.BindEvent, replica, dataset string) {
+	if b == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, tendPatience)
+	defer cancel()
+	if b.known.Load() == nil {
+		_ = b.tend(ctx, place.Routine, "") // the replica's own call reports a failure
+	}
+	recorded := slices.ContainsFunc(b.last(), func(bind place.Bind) bool { return bind.Replica == replica })
+	if !recorded && len(zfs.MountedAt(dataset)) < 2 {
+		return
+	}
+	if err := b.tend(ctx, event, replica); err != nil {
+		b.log.Warn("the bind mounts of a share could not be tended", "dataset", dataset, "event", event, "err", err)
+	}
+}
+
+// list returns the recorded bind mounts; after an error, the last known ones.
+func (b *Binds) list(ctx context.Context) (all []*tarnv1.BindMount, err error) {
+	ctx, cancel := context.WithTimeout(ctx, tendPatience)
+	defer cancel()
+	err = b.tend(ctx, place.Routine, "")
+	for _, bind := range b.last() {
+		all = append(all, &tarnv1.BindMount{Dataset: bind.Dataset, Path: bind.Dir, Source: bind.Source(), Error: bind.Error})
+	}
+	return all, err
+}
+
+func (b *Binds) last() []place.Bind {
+	if known := b.known.Load(); known != nil {
+		return *known
+	}
+	return nil
+}
+
+// tend makes one call at a time. One that hangs goes on after ctx has ended.
+func (b *Binds) tend(ctx context.Context, event place.BindEvent, replica string) error {
+	select {
+	case b.turn <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	ended := make(chan error, 1)
+	go func() {
+		defer b.turn.Unlock()
+		all, err := b.root.TendBinds(context.WithoutCancel(ctx), event, replica)
+		if err == nil || all != nil {
+			b.known.Store(&all)
+		}
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+		b.known.CompareAndSwap(nil, new([]place.Bind)) // the replicas without bind mounts shall not wait, too
+		return ctx.Err()
+	}
+}

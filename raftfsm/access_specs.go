@@ -1,0 +1,63 @@
+package raftfsm
+
+import (
+	"maps"
+	"slices"
+
+	"tarn/internal/cause"
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// usesAccessSpecs reports whether a command sets an extra spec of Version14.
+func usesAccessSpecs(cmd *raftv1.Command) bool {
+	return setsSpec(cmd, extraspec.AnonUIDKey) || setsSpec(cmd, extraspec.AnonGIDKey) || setsSpec(cmd, extraspec.InheritRulesKey)
+}
+
+// MapsAnonymous reports whether a host obeys tarn:anonuid and tarn:anongid. An off-site host has no clients.
+func MapsAnonymous(h *tarnv1.Host) bool {
+	return h.GetOffsite() || h.GetCapabilities()[extraspec.AnonUIDKey] == "true"
+}
+
+// checkAnonymousChange refuses an anonymous user that one of the share's hosts would ignore.
+func (tx *txn) checkAnonymousChange(old, next *tarnv1.Share) *Error {
+	if !specsDiffer(old, next, extraspec.AnonUIDKey, extraspec.AnonGIDKey) || !extraspec.HasAnonymous(next.GetExtraSpecs()) {
+		return nil
+	}
+	for r := range tx.s.replicasOf(old.GetId()) {
+		if h, _ := tx.s.Host(r.GetHostId()); !MapsAnonymous(h) {
+			return refuseFor(cause.NeedsUpgrade, "extra_specs."+extraspec.AnonUIDKey,
+				"the agent of host %s cannot choose the anonymous user yet; upgrade it", h.GetName())
+		}
+	}
+	return nil
+}
+
+func isAccessKey(key string) bool { return slices.Contains(extraspec.AccessKeys(), key) }
+
+// changesOnlyAccess reports whether a command leaves a member's specs to its group, apart from extraspec.AccessKeys.
+func (s *state) changesOnlyAccess(member *tarnv1.Share, c *raftv1.SetShareSpecs) bool {
+	others := func(share *tarnv1.Share) map[string]string {
+		specs := maps.Clone(share.GetExtraSpecs())
+		maps.DeleteFunc(specs, func(key, _ string) bool { return isAccessKey(key) })
+		return specs
+	}
+	ownsOthers := slices.ContainsFunc(c.GetPromise().GetOwnSpecKeys(), func(key string) bool { return !isAccessKey(key) })
+	return s.minVersion >= Version14 && IsMember(member) && !ownsOthers && maps.Equal(others(member), others(c.GetPromise()))
+}
+
+// specsBelow returns the extra specs of a group, with the member's own values of extraspec.AccessKeys.
+func specsBelow(group, member *tarnv1.Share) map[string]string {
+	specs := maps.Clone(group.GetExtraSpecs())
+	for _, key := range member.GetOwnSpecKeys() {
+		if !isAccessKey(key) {
+			continue
+		}
+		delete(specs, key)
+		if value, has := member.GetExtraSpecs()[key]; has {
+			specs[key] = value
+		}
+	}
+	return specs
+}
