@@ -35,6 +35,9 @@ const probe = `try() { setpriv --reuid $1 --regid $1 --clear-groups sh -c '
 		done; echo "$v $d $row"
 	done; done`
 
+// writeHeld writes as root through the mounts that the client keeps.
+const writeHeld = `for v in 3 4.2; do test "$(stat -c %u "$(mktemp -p /held$v)")" = 0; done`
+
 // accessTable returns the output of probe. Each argument has the rights to srv, docs, private, vm, media and other.
 func accessTable(v3, v4 [6]string) string {
 	var rows []string
@@ -71,6 +74,7 @@ func TestExports(t *testing.T) {
 		s.says(s.sh(s1, scriptOf(t, plan)+" --yes --timeout 10m"), "the bind mount /export/media")
 		s.hasAccess(s1, after)
 		s.until(s1, "tarn check")
+		s.sh(client, "for v in 3 4.2; do mkdir /held$v; mount -t nfs -o vers=$v s1:/tank/srv/vm /held$v; done")
 	})
 	s.step("stopped agent", func() {
 		s.sh(s1, "mkdir -p /mnt/docs; mount -o bind,ro /tank/srv/docs/pub /mnt/docs; systemctl stop tarn-agent")
@@ -81,6 +85,7 @@ func TestExports(t *testing.T) {
 	s.step("reboot", func() {
 		s.do("reboot", string(s1))
 		s.until(s1, "tarn check && test -e /export/media/name && touch /export/media/pub/local")
+		s.sh(client, writeHeld)
 		s.hasAccess(s1, after)
 	})
 	s.step("exportfs -ra", func() {
@@ -90,6 +95,7 @@ func TestExports(t *testing.T) {
 		s.sh(s1, "until ! grep '^/tank/srv/docs.*no_root_squash' /var/lib/nfs/etab && tarn check | grep 'line 3 of /etc/exports'; do test $SECONDS -lt 30; sleep 1; done")
 		s.hasAccess(s1, after)
 		s.sh(s1, "sed -i 3d /etc/exports; exportfs -ra")
+		s.sh(client, writeHeld+"; umount /held3 /held4.2")
 		s.until(s1, "tarn check")
 	})
 	s.step("later dataset", func() {
