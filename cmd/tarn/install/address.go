@@ -48,7 +48,7 @@ func FindAddress(ctx context.Context, nodes []string) string {
 // HasAddress reports whether a name or an IP address belongs to this machine.
 func HasAddress(host string) bool {
 	ips, _ := net.LookupIP(host) // a name without an address does not
-	return hasAny(ips)
+	return hasAny(ips) || slices.ContainsFunc(ips, net.IP.IsLoopback)
 }
 
 func hasAny(ips []net.IP) bool {

@@ -63,8 +63,8 @@ func originalNode(ctx context.Context, cfg controlplane.Config) (_ *original, it
 	if err != nil {
 		return nil, false
 	}
-	own := probeNode(ctx, m, onLoopback(cfg.Listen))
-	if own == nil && takesConnections(ctx, onLoopback(cfg.Listen)) { // there is nothing to compare with
+	own := probeNode(ctx, m, ownListener(cfg.Listen))
+	if own == nil && takesConnections(ctx, ownListener(cfg.Listen)) { // there is nothing to compare with
 		return nil, false
 	}
 	for _, at := range foreign(append(listedAddresses(ctx, m, own), cfg.Advertise)) {
@@ -109,7 +109,7 @@ func originalAgent(ctx context.Context, cfg conf.Config) *original {
 		case install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen).Level == install.OK: // the cluster admits one machine
 			return nil
 		case agentID(ctx, m, at) != m.Identity().ID:
-		case takesConnections(ctx, onLoopback(cfg.Listen)):
+		case takesConnections(ctx, ownListener(cfg.Listen)):
 			return &original{address: at, proof: agentAnswers}
 		default:
 			return &original{address: at, proof: answers}
@@ -126,16 +126,20 @@ func foreign(addresses []string) []string {
 	})
 }
 
-// onLoopback returns an address at which this machine reaches its own listener.
-func onLoopback(listen string) string {
-	if host, _, _ := net.SplitHostPort(listen); host == "" || net.ParseIP(host).IsUnspecified() {
+// ownListener returns an address at which this machine reaches its own listener. It returns "" if listen names
+// another machine, as it may on a clone.
+func ownListener(listen string) string {
+	switch host, _, _ := net.SplitHostPort(listen); {
+	case host == "" || net.ParseIP(host).IsUnspecified():
 		return withHost(listen, "127.0.0.1")
+	case install.HasAddress(host):
+		return listen
 	}
-	return listen
+	return ""
 }
 
 func takesConnections(ctx context.Context, address string) bool {
-	return install.CheckNodes(ctx, []string{address})[0].Level == install.OK
+	return address != "" && install.CheckNodes(ctx, []string{address})[0].Level == install.OK
 }
 
 // probeNode returns the answer of the node at an address, or nil.
