@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -41,42 +42,55 @@ func Writable() ([]string, error) {
 	table, err := mounts.Current()
 	names := writableIn(table)
 	if KernelModule() {
-		names = append(names, elsewhere.writable()...)
+		names = append(names, elsewhere.writable(names)...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names), err
 }
 
 // searchRest limits the search of other namespaces to about 1/searchRest of the time. Each has a table as long as the host's.
-const searchRest = 100
+const searchRest = 50
 
 // elsewhere is global because the namespaces are the same for the whole process.
-var elsewhere namespaceSearch
+var elsewhere = namespaceSearch{all: otherNamespaces, tableOf: func(pid int) mounts.Table {
+	return mounts.Parse(contentOf("/proc", strconv.Itoa(pid), "mountinfo"))
+}}
 
-// namespaceSearch keeps the datasets that were last found writable in other namespaces.
+// namespaceSearch finds the datasets that are writable only in other namespaces.
 type namespaceSearch struct {
-	mu    sync.Mutex
-	found []string
-	due   time.Time
+	all     func() []namespace
+	tableOf func(pid int) mounts.Table
+
+	mu sync.Mutex
+	// pids has a process of each namespace that had such a dataset at the last search.
+	pids []int
+	due  time.Time
 }
 
-func (s *namespaceSearch) writable() []string {
+// writable returns those that are not in own. A mount may be found late, but each that is returned exists now.
+func (s *namespaceSearch) writable(own []string) (found []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if begun := time.Now(); begun.After(s.due) {
-		s.found = nil
-		for _, ns := range otherNamespaces() {
-			s.found = append(s.found, writableIn(ns.table)...)
+	known := map[string]bool{}
+	for _, name := range own {
+		known[name] = true
+	}
+	further := func(table mounts.Table) []string {
+		return slices.DeleteFunc(writableIn(table), func(name string) bool { return known[name] })
+	}
+	if begun := time.Now(); !begun.Before(s.due) {
+		s.pids = nil
+		for _, ns := range s.all() {
+			if len(further(ns.table)) > 0 {
+				s.pids = append(s.pids, ns.pid)
+			}
 		}
 		s.due = begun.Add(searchRest * time.Since(begun))
 	}
-	return slices.Clone(s.found)
-}
-
-func (s *namespaceSearch) expire() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.due = time.Time{}
+	for _, pid := range s.pids {
+		found = append(found, further(s.tableOf(pid))...)
+	}
+	return found
 }
 
 // FenceWritable sets readonly=on, and detaches the writable mounts of a dataset and of those that are mounted inside it,
@@ -96,7 +110,6 @@ func (h *Host) FenceWritable(ctx context.Context, name string) (err error) {
 
 // FenceWritable implements Launcher.FenceWritable in this process.
 func FenceWritable(ctx context.Context, dataset string) error {
-	defer elsewhere.expire()
 	readOnly := sync.OnceValue(func() error { return fenceMark(ctx, dataset, "readonly=on") })
 	table, unread := mounts.Read()
 	// The property makes all mounts of the kernel's ZFS read-only, so the writable ones are chosen before.

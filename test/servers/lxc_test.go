@@ -77,15 +77,18 @@ func (s *site) lxcWrites(m machine) {
 
 // formerOwnerStaysClosed makes a copy writable for a guest: at its path, and then in a mount namespace of the guest's own.
 func (s *site) formerOwnerStaysClosed() {
+	s.sh(s1, "! journalctl -u tarn-agent | grep 'it is fenced'") // a promotion needs none
 	const guest = `zfs set readonly=off tank/app/db; systemctl reset-failed
 		systemd-run --unit guest -p PrivateMounts=%s sh -ec 'mount -t zfs -o zfsutil tank/app/db /mnt; exec 3>>/mnt/stray; while echo x >&3; do sleep 1; done'
 		SECONDS=0; while [ $SECONDS -lt 25 ] && systemctl -q is-active guest; do sleep 1; done
 		echo $SECONDS s; journalctl -o cat -u guest -u tarn-agent --since -1min | tail; ! systemctl -q is-active guest || echo still writes`
 	for _, private := range []string{"no", "yes"} {
 		s.until(s1, "tarn replica show app/s1 | grep 'state .* in_sync'")
-		if out := s.sh(s1, fmt.Sprintf(guest, private)); strings.Contains(out, "still writes") {
+		out := s.sh(s1, fmt.Sprintf(guest, private))
+		if strings.Contains(out, "still writes") {
 			testenv.Broken(s.t, "the former owner takes writes: %s", out)
 		}
+		s.says(out, "it is fenced")
 		s.until(s1, "! grep tank/app/db /proc/mounts && test $(zfs get -H -o value readonly tank/app/db) = on")
 	}
 }
@@ -94,7 +97,8 @@ func (s *site) formerOwnerStaysClosed() {
 func (s *site) ownerIsReadWhileItWaits() {
 	s.sh(s1, "systemctl stop tarn-controlplane")
 	s.until(s2, "! grep tank/app /proc/mounts && test $(zfs get -H -o value readonly tank/app) = on")
-	s.sh(s2, "zfs mount -o ro tank/app; sleep 15; test -e /tank/app/mapped")
+	// The first mount may meet the end of the fence. One that stays outlasts the worker's next look.
+	s.until(s2, "zfs mount -o ro tank/app && sleep 75 && test -e /tank/app/mapped")
 	s.sh(s1, "systemctl start tarn-controlplane")
 	s.lxcWrites(s2)
 }
