@@ -147,13 +147,16 @@ func (in input) decide() (v verdict) {
 
 // recents returns the newest snapshot, regardless of its owner, and the next newest snapshots that
 // retention manages, in.recent in total. Other snapshots in between do not count, because replicas
-// need time to find a base among the managed ones.
+// need time to find a base among the managed ones. An owner with peers also keeps its newest replication
+// snapshot, without which naming.DoubtfulCursors would distrust their bookmarks.
 func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
-	out := map[zfs.GUID]bool{}
+	out, lacksOwn := map[zfs.GUID]bool{}, !in.following && len(in.peers) > 0
 	for i, s := range slices.Backward(snaps) {
-		if i == len(snaps)-1 || len(out) < in.recent && len(in.ownerReasons(s)) == 0 {
+		newestOwn := lacksOwn && naming.IsReplication(s.Name)
+		if i == len(snaps)-1 || newestOwn || len(out) < in.recent && len(in.ownerReasons(s)) == 0 {
 			out[s.GUID] = true
 		}
+		lacksOwn = lacksOwn && !newestOwn
 	}
 	return out
 }

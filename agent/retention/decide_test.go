@@ -191,3 +191,15 @@ func TestBookmarkedBaseGoes(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 }
+
+// TestClaimedSnapshotsLeaveTheNewestOwn: the share is idle, its peer is away, and another tool goes on taking snapshots.
+func TestClaimedSnapshotsLeaveTheNewestOwn(t *testing.T) {
+	k := input{
+		versions: []zfs.Version{version(1, "tarn.s.1.1", 0), version(2, "tarn.s.1.2", 1), version(3, "autosnap_1", 0), version(4, "autosnap_2", 0)},
+		tags:     map[string][]string{"tarn.s.1.2": {"tarn.step.peer"}}, late: map[release]bool{{"tarn.step.peer", "tarn.s.1.2"}: true},
+		self: "me", peers: []string{"peer"}, recent: 1, policy: policy{claims: []string{"autosnap_"}},
+	}
+	if got := names(k.decide().destroy); !slices.Equal(got, []string{"tarn.s.1.1", "autosnap_1"}) {
+		t.Errorf("destroys %v", got)
+	}
+}
