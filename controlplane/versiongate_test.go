@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/consensus"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -75,7 +76,8 @@ func (g *gated) propose(_ context.Context, cmd *raftv1.Command) error {
 
 // newest needs the newest version.
 func newest() *raftv1.Command {
-	return &raftv1.Command{Verb: &raftv1.Command_RemoveHost{RemoveHost: &raftv1.RemoveHost{Attested: true}}}
+	anonymous := &tarnv1.ShareType{ExtraSpecs: map[string]string{extraspec.AnonUIDKey: "1000"}}
+	return &raftv1.Command{Verb: &raftv1.Command_PutShareType{PutShareType: &raftv1.PutShareType{ShareType: anonymous}}}
 }
 
 // TestNewCommandsWaitForTheLastMember plays an upgrade by one version, node by node.
