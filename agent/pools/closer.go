@@ -52,7 +52,8 @@ type Closer struct {
 	Pool    *inventory.Pool
 	// GUID returns that of the pool, or 0 while it cannot be used.
 	GUID func() zfs.GUID
-	// Entitled returns true for the datasets that may be written now, and false for the other assigned ones.
+	// Entitled returns true for the datasets that may be written now, and false for the other assigned ones. It has each
+	// under its name and under its replica's id.
 	Entitled func() map[string]bool
 	// Closed is called after each attempt to fence a dataset.
 	Closed func(dataset string, err error)
@@ -107,13 +108,12 @@ func (c *Closer) look(ctx context.Context) error {
 	}
 	var group errgroup.Group
 	group.SetLimit(closeAtOnce)
-	entitled := c.Entitled()                    // the listing may have taken long
 	for _, name := range slices.Backward(due) { // in a tree, children first
 		d := seen.Named(name)
 		_, mounted := slices.BinarySearch(writable, name)
 		c.foreign[name] = d == nil || !c.isGuarded(*d)
-		if delete(c.unlocked, name); !c.foreign[name] && !entitled[name] && (mounted || !d.ReadOnly) {
-			group.Go(func() error { return c.close(ctx, name, mounted) })
+		if delete(c.unlocked, name); !c.foreign[name] && (mounted || !d.ReadOnly) {
+			group.Go(func() error { return c.close(ctx, *d, mounted) })
 		}
 	}
 	return group.Wait()
@@ -178,8 +178,13 @@ func (c *Closer) forgetClosings(entitled map[string]bool) {
 	})
 }
 
-// close fences a replica. mounted means that it has a writable mount, and not only readonly=off.
-func (c *Closer) close(ctx context.Context, name string, mounted bool) error {
+// close fences a replica, unless it has got its right while others were fenced, or has it under a former name. mounted
+// means that it has a writable mount, and not only readonly=off.
+func (c *Closer) close(ctx context.Context, d zfs.Dataset, mounted bool) error {
+	name := d.Name
+	if entitled := c.Entitled(); entitled[name] || entitled[replicaOf(d, c.Pool.Base)] {
+		return nil
+	}
 	err := c.Storage.FenceWritable(ctx, name)
 	c.Closed(name, err)
 	if !mounted || errors.Is(err, context.Canceled) {

@@ -3,6 +3,7 @@ package pools
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -147,6 +148,58 @@ func TestFailedFenceIsToldAndRepeated(t *testing.T) {
 		}
 		if p.refuses.Store(false); p.takesWritesAfter(closeEvery, "tank/served") || told() != "" {
 			t.Errorf("after the repair it tells of %v", p.closer.Closings())
+		}
+	})
+}
+
+func TestRenamedOwnerIsLeftAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newClosedPool(t)
+		p.entitle("r", true)
+		if !p.takesWritesAfter(time.Minute, "tank/former") {
+			t.Error("it was fenced")
+		}
+	})
+}
+
+// slowFences is a Fencer whose fences take a second.
+type slowFences struct {
+	Fencer
+	begun atomic.Int64
+}
+
+func (s *slowFences) FenceWritable(ctx context.Context, name string) error {
+	s.begun.Add(1)
+	time.Sleep(time.Second)
+	return s.Fencer.FenceWritable(ctx, name)
+}
+
+func TestNoFenceBeginsAfterTheRightHasCome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool, rights := memzfs.New(1, "tank"), map[string]bool{}
+		for i := range 3 * closeAtOnce {
+			name := fmt.Sprint("tank/d", i)
+			marks := map[string]string{naming.MarkReplica: fmt.Sprint("r", i), naming.MarkRole: inventory.RolePrimary, naming.MarkPlace: "tarn"}
+			if err := errors.Join(pool.Create(t.Context(), name, marks, true), pool.Mount(t.Context(), name)); err != nil {
+				t.Fatal(err)
+			}
+			rights[name] = true
+		}
+		storage := &slowFences{Fencer: pool}
+		comes := time.Now().Add(2*closeEvery + time.Second/2)
+		closer := &Closer{
+			Storage: storage, Pool: inventory.New(pool, "tank/tarn"), GUID: func() zfs.GUID { return 1 },
+			Entitled: func() map[string]bool {
+				if time.Now().Before(comes) {
+					return nil
+				}
+				return rights
+			},
+			Closed: func(string, error) {}, Log: slog.New(slog.DiscardHandler),
+		}
+		go func() { _ = closer.Run(t.Context()) }()
+		if time.Sleep(time.Minute); storage.begun.Load() != closeAtOnce {
+			t.Errorf("%d fences, and only %d began without a right", storage.begun.Load(), closeAtOnce)
 		}
 	})
 }

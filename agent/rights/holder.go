@@ -184,17 +184,17 @@ func (l *Holder) Covers(replicaID, dataset string) bool {
 
 // Entitled returns the datasets that may have writable mounts now. They have a right to write, or the rest of a lease
 // in which to end their writes. Those of writable shares, of backups, and those that are given back need neither.
-// The other assigned datasets have the value false.
+// The other assigned datasets have the value false. Each is also there under its replica's id, which a rename leaves.
 func (l *Holder) Entitled() map[string]bool {
 	names := map[string]bool{}
 	for _, as := range l.replicas.Assignments() {
 		free := as.GetMirror() != nil || inventory.AssignedKind(as) != "" || as.GetRole() == tarnv1.Role_ROLE_RELEASING
-		name := l.cfg.Dataset(as)
-		names[name] = names[name] || free || l.Held(as.GetShareId(), as.GetReplicaId(), as.GetEpoch())
+		name, may := l.cfg.Dataset(as), free || l.Held(as.GetShareId(), as.GetReplicaId(), as.GetEpoch())
+		names[name], names[as.GetReplicaId()] = names[name] || may, may
 	}
 	for _, as := range l.resumed { // their workers may not have started
 		if l.Held(as.GetShareId(), as.GetReplicaId(), as.GetEpoch()) {
-			names[l.cfg.Dataset(as)] = true
+			names[l.cfg.Dataset(as)], names[as.GetReplicaId()] = true, true
 		}
 	}
 	if l.HasDeadman() {
