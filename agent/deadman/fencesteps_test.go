@@ -14,6 +14,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/lease"
+	"tarn/internal/loop"
 )
 
 // troubledSteps are steps of a fence, of which one fails or hangs. They record when the others were done.
@@ -166,4 +167,35 @@ func checkKillEnds(t *testing.T, target lease.Target, back map[string]any, after
 	if at := <-ended; at != time.Second+after {
 		t.Errorf("the lease returned after %s, and the kill ended after %s", time.Second+after, at)
 	}
+}
+
+// A short renewal cancels the kill, and is over before the slow fence of the dataset returns.
+func TestCancelledKillIsRepeatedAtTheNextDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		target := lease.Target{Engine: conf.StorageZFS, Dataset: "tank/r1", Replica: "r1"}
+		steps, start, killed := (&troubledSteps{}).fencer(), time.Now(), make(chan bool, 10)
+		steps.dataset = func(lease.Target) error { time.Sleep(fenceTimeout); return nil }
+		steps.kill = lasting(func(ctx context.Context, _ string) error {
+			err := loop.Sleep(ctx, time.Second)
+			killed <- err == nil
+			return err
+		})
+		in, orders := io.Pipe()
+		defer orders.Close()
+		go func() {
+			_ = lease.RunDeadman(t.Context(), lease.RunConfig{
+				In: in, Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
+				Fence: func(lapse context.Context, t lease.Target) error { return steps.fence(lapse, t, 0) },
+			})
+		}()
+		for seq, deadline := range []time.Duration{time.Second, 3 * time.Second} {
+			if err := json.NewEncoder(orders).Encode(map[string]any{"seq": seq + 1, "arm": []lease.Armed{{Target: target, Deadline: deadline}}}); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(deadline + time.Second/2)
+		}
+		if time.Sleep(time.Minute); len(killed) != 2 || <-killed || !<-killed {
+			t.Error("the bound programs have outlived the second deadline")
+		}
+	})
 }

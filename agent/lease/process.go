@@ -82,6 +82,7 @@ type lapse struct {
 
 type fenceResult struct {
 	target Target
+	lapse  context.Context
 	err    error
 }
 
@@ -324,14 +325,15 @@ func (h *deadmanLoop) fenceExpired(ctx context.Context) time.Duration {
 func (h *deadmanLoop) fence(ctx, lapse context.Context, t Target) {
 	err := h.config.Fence(lapse, t)
 	select {
-	case h.fenced <- fenceResult{t, err}:
+	case h.fenced <- fenceResult{t, lapse, err}:
 	case <-ctx.Done():
 	}
 }
 
 // settle handles the result of fencing: it schedules a retry after an error, and otherwise disarms the
 // target. If a later deadline arrived during the fencing, the target stays armed; the agent then holds
-// the lease again and will find the dataset unmounted.
+// the lease again and will find the dataset unmounted. That holds even if the later deadline has passed,
+// too, since it has cut the fence short.
 func (h *deadmanLoop) settle(r fenceResult) {
 	delete(h.busy, r.target)
 	if r.err != nil {
@@ -342,10 +344,10 @@ func (h *deadmanLoop) settle(r fenceResult) {
 		h.retry[r.target] = h.config.Clock() + fenceRetry
 		return
 	}
-	h.endLapse(r.target)
-	if h.armed[r.target]-h.lead <= h.config.Clock() {
+	if r.lapse.Err() == nil && h.armed[r.target]-h.lead <= h.config.Clock() {
 		delete(h.armed, r.target)
 	}
+	h.endLapse(r.target)
 	h.config.Logger.Warn("dead-man fenced at the end of the lease", "dataset", r.target.Dataset)
 	h.answer(answer{Fenced: &r.target})
 }
