@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -109,13 +110,15 @@ const DefaultStall = 10 * time.Minute
 
 const defaultStreams = 64
 
-// Server answers other agents. It is an http.Handler for /v1/heads, /v1/pull and
-// /v1/properties, safe for concurrent use.
+// Server answers other agents. It is an http.Handler for /v1/heads, /v1/pull,
+// /v1/properties and /v1/instance, safe for concurrent use.
 type Server struct {
 	cfg     Config
 	mux     *http.ServeMux
 	slots   chan struct{}
 	buffers *sync.Pool
+	// instance is the answer to AskInstance.
+	instance string
 
 	mu     sync.Mutex
 	steps  map[string]map[string]position // by source and receiving replica: not settled yet
@@ -138,12 +141,13 @@ func NewServer(cfg Config) (*Server, error) {
 		cfg.MaxStreams = defaultStreams
 	}
 	s := &Server{
-		cfg: cfg, mux: http.NewServeMux(), slots: make(chan struct{}, cfg.MaxStreams),
+		cfg: cfg, mux: http.NewServeMux(), slots: make(chan struct{}, cfg.MaxStreams), instance: rand.Text(),
 		buffers: newBuffers(), steps: map[string]map[string]position{}, writes: map[string]writeSearch{}, polled: map[string]time.Time{},
 	}
 	s.mux.HandleFunc("POST "+pathHeads, s.heads)
 	s.mux.HandleFunc("POST "+pathPull, s.pull)
 	s.mux.HandleFunc("POST "+pathProperties, s.properties)
+	s.mux.HandleFunc("GET "+pathInstance, s.tellInstance)
 	return s, nil
 }
 

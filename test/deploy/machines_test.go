@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 )
 
 // clone copies the disks of a server while that is off, and boots both.
@@ -86,4 +87,19 @@ func directCable(s *site, s1, s2 *server) {
 	s.says(s1.until("tarn doctor"), "s3 does not reach 198.51.100.1:7410")
 	s1.until("tarn check")
 	s1.sh("tarn setup --replication-address 192.0.2.1; ! grep export_host /etc/tarn/agent.toml")
+}
+
+// behindNAT gives clients an address that only a NAT leads to the server, and takes the agent's leader away.
+func behindNAT(s *site, s1, s2 *server) {
+	s1.sh(`ip route add 203.0.113.1 dev eth0
+		nft 'add table ip n; add chain ip n o { type nat hook output priority -100; }; add rule ip n o ip daddr 203.0.113.1 dnat to 192.0.2.1'
+		tarn setup --client-address 203.0.113.1`)
+	s2.off()
+	s1.sh("systemctl restart tarn-agent")
+	s1.until("ss -Htln | grep :7410")
+	if out := s1.sh("tarn doctor 2>&1 || true"); strings.Contains(out, "clone") {
+		s.t.Errorf("a server is its own clone: %s", out)
+	}
+	s2.on()
+	s1.sh("tarn setup --client-address 192.0.2.1")
 }

@@ -3,13 +3,13 @@ package local
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"slices"
 	"time"
 
 	"tarn/agent/conf"
+	"tarn/agent/stream"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
@@ -21,6 +21,8 @@ import (
 type original struct {
 	name, address string
 	proof         proof
+	// displaced means that the cluster has admitted this machine's agent, and not the original's.
+	displaced bool
 }
 
 // proof says how an original was found.
@@ -31,9 +33,6 @@ const (
 	answers proof = iota
 	// answered: this machine's node has met such a process since its start.
 	answered
-	// agentAnswers: an agent with this machine's identity answers at an address that this machine lacks, and the one
-	// here is not ready. Behind a NAT, they can be the same.
-	agentAnswers
 )
 
 // probeTime is how long one address has to answer.
@@ -53,6 +52,7 @@ func (d daemons) findOriginal(ctx context.Context) *original {
 	}
 	if found != nil {
 		found.name, _ = d.nameAndAddress()
+		found.displaced = d.agent != nil && install.CheckReady(ctx, install.AgentUnit, d.agent.Admin.Listen).Level == install.OK
 	}
 	return found
 }
@@ -98,20 +98,19 @@ func listedAddresses(ctx context.Context, m *identity.Material, own *tarnv1.Cont
 	return all
 }
 
-// originalAgent asks the addresses of an agent that belong to other machines.
+// originalAgent asks the addresses of an agent that this machine lacks. A NAT may lead them here.
 func originalAgent(ctx context.Context, cfg conf.Config) *original {
 	m, err := identity.LoadMaterial(cfg.PKIDir)
 	if err != nil {
 		return nil
 	}
 	for _, at := range foreign([]string{cfg.Advertise, withHost(cfg.Advertise, cfg.ExportHost)}) {
-		switch {
-		case install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen).Level == install.OK: // the cluster admits one machine
-			return nil
-		case agentID(ctx, m, at) != m.Identity().ID:
-		case takesConnections(ctx, ownListener(cfg.Listen)):
-			return &original{address: at, proof: agentAnswers}
-		default:
+		id, instance := probeAgent(ctx, m, at)
+		if id != m.Identity().ID {
+			continue
+		}
+		here := ownListener(cfg.Listen)
+		if _, own := probeAgent(ctx, m, here); !takesConnections(ctx, here) || own != "" && own != instance {
 			return &original{address: at, proof: answers}
 		}
 	}
@@ -153,30 +152,30 @@ func probeNode(ctx context.Context, m *identity.Material, address string) *tarnv
 	return node
 }
 
-// agentID returns the id in the certificate of the agent at an address, or "".
-func agentID(ctx context.Context, m *identity.Material, address string) string {
+// probeAgent returns the id in the certificate of the agent at an address, and its instance. Both are "" without an answer.
+func probeAgent(ctx context.Context, m *identity.Material, address string) (id, instance string) {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	conn, err := (&tls.Dialer{Config: m.ClientConfig(identity.RoleAgent)}).DialContext(ctx, "tcp", address)
+	state, instance, err := stream.AskInstance(ctx, m.ClientConfig(identity.RoleAgent), address)
 	if err != nil {
-		return ""
+		return "", ""
 	}
-	defer conn.Close()                                           //nolint:errcheck // nothing was sent
-	peer, _ := identity.Peer(conn.(*tls.Conn).ConnectionState()) // the handshake has checked it
-	return peer.ID
+	peer, _ := identity.Peer(state) // the handshake has checked it
+	return peer.ID, instance
 }
 
 // finding names the clone, and the steps that make it a new server.
 func (o *original) finding() install.Finding {
 	fix := "to make it a new server: `tarn setup --leave`, which changes only this machine; " + joinAnew()
 	text := fmt.Sprintf("this machine is a clone of %s, which runs at %s", o.name, o.address)
-	switch o.proof {
-	case answered:
+	if o.proof == answered {
 		text = fmt.Sprintf("this machine is a clone of %s, which has run at %s beside it", o.name, o.address)
 		fix += ". If that machine is gone for good, and this one is to take its place: `tarn setup --address ADDRESS`"
-	case agentAnswers:
-		fix += ". If a NAT leads that address to this machine, it is no clone: `systemctl stop " + install.AgentUnit + "`, and repeat the command"
-	case answers:
+	} else {
+		fix += ". If it is to take the place of that machine, switch that one off first"
+	}
+	if o.displaced {
+		text += fmt.Sprintf(". Its agent came first, and has the shares of %s until it stops; files written here since the boot stay only here", o.name)
 	}
 	return install.Wrong("clone", fix, "%s", text)
 }

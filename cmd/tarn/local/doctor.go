@@ -210,6 +210,9 @@ func (e *examination) judgeNode(address string, node *tarnv1.ControlNode, err er
 	switch off := time.Since(node.GetNow().AsTime()).Abs(); {
 	case err != nil:
 		return unanswered(address, err)
+	case slices.Equal(node.GetUnreached(), []string{e.cable}):
+		return install.Wrong("address", "check the cable and the firewall; `tarn setup --replication-address ADDRESS` moves the copies to another network",
+			"the node at %s does not reach %s, the address for replication", address, e.cable)
 	case len(node.GetUnreached()) > 0:
 		return install.Wrong("address", "start the daemon, and let its port through the firewall", "the node at %s does not reach %s", address, strings.Join(node.GetUnreached(), ", "))
 	case off > time.Minute:

@@ -39,6 +39,9 @@ func (c *SetupCmd) move(ctx context.Context, a *App) error {
 	if cause, ok := install.LocalCause(); ok && c.Address+c.ReplicationAddress == "" {
 		fmt.Fprintf(a.Stderr, "warning: %s\nnext: %s\n", cause.Text, cause.Fix)
 	}
+	if d.agent != nil && d.node == nil {
+		addressesOfAgent(*d.agent).warnOfCable(a, c, install.HasAddress)
+	}
 	steps, waits := c.moveSteps(a, d, others)
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err

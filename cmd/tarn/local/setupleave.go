@@ -37,7 +37,7 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	if clone == nil {
 		ending = d.askToLeave(ctx, served)
 	} else {
-		fmt.Fprintf(a.Stdout, "%s; the cluster is not told, and %s keeps its shares and its vote\n", clone.finding().Text, clone.name)
+		fmt.Fprintf(a.Stdout, "%s\nthe cluster is not told; afterwards %s has its shares and its vote\n", clone.finding().Text, clone.name)
 	}
 	copies, err := c.agreeToLeave(ctx, a, d, pools, ending)
 	if err != nil {

@@ -35,6 +35,16 @@ func (now hostAddresses) after(c *SetupCmd, node string, has func(string) bool) 
 	return hostAddresses{cmp.Or(c.ReplicationAddress, next.replication), cmp.Or(c.ClientAddress, next.clients)}
 }
 
+// warnOfCable is for a host without a node that lacks the address of its clients. Either that has changed, and
+// --address takes replication off its cable, or clients come through a NAT.
+func (now hostAddresses) warnOfCable(a *App, c *SetupCmd, has func(string) bool) {
+	if c.Address == "" || c.ReplicationAddress+c.ClientAddress != "" || c.Address == now.replication || !has(now.replication) || has(now.clients) {
+		return
+	}
+	fmt.Fprintf(a.Stderr, "warning: replication leaves %s, and clients keep %s, which this machine does not have\n", now.replication, now.clients)
+	fmt.Fprintf(a.Stderr, "next, unless they come through a NAT: tarn setup --replication-address %s --client-address %s\n", now.replication, c.Address)
+}
+
 // agentAddressSteps returns the steps that write an agent's addresses into its file. If they are interrupted, clients
 // do not get the address for replication.
 func agentAddressSteps(cfg conf.Config) []step {
