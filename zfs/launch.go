@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"time"
 
@@ -88,7 +89,7 @@ func Unmount(dataset string) error {
 	}
 	for i := len(list) - 1; i >= 0; i-- {
 		switch err := unmount(list[i]); {
-		case err == nil:
+		case err == nil, isGone(dataset, list[i].dir): // an earlier unmount has propagated to it
 		case errors.Is(err, syscall.EBUSY):
 			return refuse(ErrBusy, list[i].dir+" is in use")
 		case errors.Is(err, os.ErrPermission):
@@ -98,6 +99,12 @@ func Unmount(dataset string) error {
 		}
 	}
 	return nil
+}
+
+// isGone reports whether a dataset is certainly not mounted at dir.
+func isGone(dataset, dir string) bool {
+	list, err := mountsOf(dataset)
+	return err == nil && !slices.ContainsFunc(list, func(m mount) bool { return m.dir == dir })
 }
 
 // Holders implements Launcher.Holders in this process.
