@@ -34,6 +34,11 @@ func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found 
 	if q.GetSecondary() && q.GetPath() != "" && !found.GetContainer() && q.GetPath() != found.GetMountpoint() {
 		w.Exports = append(w.Exports, server.To([]ways.Dataset{{Name: q.GetDataset(), Mountpoint: q.GetPath()}}, nil).GetExports()...)
 	}
+	for _, found := range w.GetExports() {
+		if q.GetSecondary() && found.GetReach() == tarnv1.ExportReach_EXPORT_REACH_DIRECTORY {
+			found.Grant.Unsupported = "" // it may be the mountpoint of a member, which this host does not know yet
+		}
+	}
 	w.KernelServer, w.AnyPort = e.Host.Export.Server == conf.ExportKernel, e.Host.Export.AnyPort
 	if !q.GetSecondary() {
 		w.Members, w.Waiting, w.ProxmoxDisks = c.Members, c.Waiting, proxmoxDisks(c.Members)

@@ -55,13 +55,11 @@ func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
 }
 
 func (m replicaMounts) isMounted() bool { return m.own.ID != "" }
-func (m replicaMounts) writable() bool  { return m.isMounted() && !isReadOnly(m.own.Options) }
+func (m replicaMounts) writable() bool  { return m.isMounted() && !mounts.IsReadOnly(m.own.Options) }
 
 func (m replicaMounts) has(dir string) bool {
 	return slices.ContainsFunc(m.others, func(mount mounts.Mount) bool { return mount.Dir == dir })
 }
-
-func isReadOnly(options string) bool { return slices.Contains(strings.Split(options, ","), "ro") }
 
 // madeByHand returns the bind mounts beside a mounted dataset, without the copies that propagation has made of any of
 // its mounts. Those come and go by themselves.
@@ -90,7 +88,8 @@ func (m replicaMounts) unmountOthers(table mounts.Table) {
 }
 
 var (
-	errDirReused  = errors.New("its directory is gone, or has another mount")
+	errDirGone    = errors.New("its directory is missing")
+	errDirReused  = errors.New("its directory has another mount")
 	errHidesFiles = errors.New("it would hide the files in that directory; move them away")
 )
 
@@ -103,7 +102,7 @@ func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
 	}
 	target, err := openPath(b.Dir)
 	if errors.Is(err, unix.ENOENT) {
-		return errDirReused
+		return errDirGone
 	} else if err != nil {
 		return err
 	}
@@ -130,30 +129,64 @@ func (b Bind) clone(own mounts.Mount) (int, error) {
 		return -1, fmt.Errorf("%s is on another file system now", b.Source())
 	}
 	flags := unix.OPEN_TREE_CLONE | unix.OPEN_TREE_CLOEXEC | unix.AT_EMPTY_PATH
-	if b.Recursive {
+	if b.isRecursive() {
 		flags |= unix.AT_RECURSIVE
 	}
 	clone, err := unix.OpenTree(source, "", uint(flags))
 	if err != nil {
 		return -1, &os.PathError{Op: "open_tree", Path: b.Source(), Err: err}
 	}
-	if limits := restrictions(b.Options) &^ restrictions(own.Options); limits != 0 {
-		if err := unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: limits}); err != nil {
-			return -1, errors.Join(os.NewSyscallError("mount_setattr", err), unix.Close(clone))
+	attr := unix.MountAttr{Attr_set: restrictions(b.Options) &^ restrictions(own.Options)}
+	if !b.isRecursive() {
+		attr.Propagation = unix.MS_PRIVATE // or the members that are mounted next would appear in it
+	}
+	if err := unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH, &attr); err != nil {
+		return -1, errors.Join(os.NewSyscallError("mount_setattr", err), unix.Close(clone))
+	}
+	b.limitInner(clone, "", unix.AT_EMPTY_PATH)
+	return clone, nil
+}
+
+// limitInner makes the mounts inside a bind mount read-only, if its options say so. Its other arguments are those of
+// mount_setattr(2).
+func (b Bind) limitInner(dirfd int, name string, flags uint) {
+	if b.has(mounts.AllReadOnly) { // while a file is open for writing, a later call does it
+		_ = unix.MountSetattr(dirfd, name, flags|unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	}
+}
+
+// confine undoes the effects of propagation on a bind mount that is there. A member appears in it with its own flags. And
+// after a boot it is itself a propagated copy, which gets members that a plain bind mount does not show.
+func (b Bind) confine(table mounts.Table, there mounts.Mount, due bool) {
+	inside := table.Inside(there)
+	if slices.ContainsFunc(table, func(m mounts.Mount) bool { return within(m.Dir, b.Dir) && !mounts.IsReadOnly(m.Options) }) {
+		b.limitInner(unix.AT_FDCWD, b.Dir, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	if !due || b.isRecursive() || table.ParentOf(there).Dir != b.Dir {
+		return
+	}
+	if unix.MountSetattr(unix.AT_FDCWD, b.Dir, unix.AT_SYMLINK_NOFOLLOW|unix.AT_RECURSIVE, &unix.MountAttr{Propagation: unix.MS_PRIVATE}) != nil {
+		return // an unmount would propagate to the members
+	}
+	for _, inner := range inside {
+		if own, _ := table.At(path.Join(b.Source(), strings.TrimPrefix(inner.Dir, b.Dir))); own.Device == inner.Device {
+			_ = unix.Unmount(inner.Dir, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH) // it may have gone
 		}
 	}
-	return clone, nil
 }
 
 // adjust makes a bind mount that is there as writable as its options say, if that is due or it is Lowered. It returns the
 // new value of Lowered. A mount that propagation has made has the flags of the dataset's.
 func (b Bind) adjust(table mounts.Table, own mounts.Mount, due bool) (lowered bool) {
-	if isReadOnly(own.Options) {
+	there, _ := table.At(b.Dir)
+	if there.Device == own.Device {
+		b.confine(table, there, due)
+	}
+	if mounts.IsReadOnly(own.Options) {
 		return b.Lowered || b.InFstab
 	}
-	there, _ := table.At(b.Dir)
 	attr := unix.MountAttr{Attr_set: restrictions(b.Options) &^ restrictions(there.Options)}
-	if isReadOnly(there.Options) && !isReadOnly(b.Options) {
+	if mounts.IsReadOnly(there.Options) && !mounts.IsReadOnly(b.Options) {
 		attr.Attr_clr = unix.MOUNT_ATTR_RDONLY
 	}
 	if there.Device != own.Device || !due && !b.Lowered || attr == (unix.MountAttr{}) {
@@ -166,7 +199,7 @@ func (b Bind) adjust(table mounts.Table, own mounts.Mount, due bool) (lowered bo
 func restrictions(options string) (attr uint64) {
 	known := map[string]uint64{
 		"ro": unix.MOUNT_ATTR_RDONLY, "nosuid": unix.MOUNT_ATTR_NOSUID, "nodev": unix.MOUNT_ATTR_NODEV, "noexec": unix.MOUNT_ATTR_NOEXEC,
-		"nosymfollow": unix.MOUNT_ATTR_NOSYMFOLLOW,
+		"nosymfollow": unix.MOUNT_ATTR_NOSYMFOLLOW, mounts.AllReadOnly: unix.MOUNT_ATTR_RDONLY,
 	}
 	for option := range strings.SplitSeq(options, ",") {
 		attr |= known[option]
@@ -207,10 +240,13 @@ func hasFiles(dir int) bool {
 	return firstFile(top, ".") != ""
 }
 
-// sealExisting seals a directory, unless it has been removed.
+// sealExisting seals the directory or the file of a bind mount, unless it has been removed.
 func sealExisting(dir string) error {
-	if info, err := os.Lstat(dir); err != nil || !info.IsDir() {
+	if info, err := os.Lstat(dir); err != nil || !info.IsDir() && !info.Mode().IsRegular() {
 		return nil
 	}
-	return Seal(dir, true)
+	return sealBelowMounts(dir, 0, true)
 }
+
+// unsealBind ignores a failure: the directory may be gone, or its file system may have no such flag.
+func unsealBind(dir string) { _ = sealBelowMounts(dir, 0, false) }

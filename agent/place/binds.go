@@ -36,9 +36,8 @@ type Bind struct {
 	Dir    string `json:"dir"`
 	Home   string `json:"home"`
 	Inside string `json:"inside"`
-	// Options are those of the mount, such as "ro,nosuid". Recursive means that it brings the mounts inside it along.
-	Options   string `json:"options,omitempty"`
-	Recursive bool   `json:"recursive,omitempty"`
+	// Options are as in /etc/fstab, such as "rbind,ro,nosuid".
+	Options string `json:"options,omitempty"`
 	// InFstab means that it ends with its line there. Seen means that it has been mounted.
 	InFstab bool `json:"in_fstab,omitempty"`
 	Seen    bool `json:"seen,omitempty"`
@@ -53,6 +52,12 @@ type Bind struct {
 
 // Source returns the path of the mounted directory.
 func (b Bind) Source() string { return path.Join(b.Home, b.Inside) }
+
+// has reports whether it has an option.
+func (b Bind) has(option string) bool { return slices.Contains(strings.Split(b.Options, ","), option) }
+
+// isRecursive reports whether it shows the mounts below its source, too.
+func (b Bind) isRecursive() bool { return b.has("rbind") }
 
 // BindEvent is the reason for a call of TendBinds.
 type BindEvent string
@@ -99,7 +104,8 @@ func (s *Store) TendBinds(_ context.Context, event BindEvent, replica string) ([
 	}
 	s.binds.saved = t.all // a full disk must not keep the mounts from returning
 	if event == Unbind {
-		t.mounted[replica].unmountOthers(table)
+		t.unmountHeld()
+		t.mounted[replica].unmountOthers(t.table)
 	}
 	return sortedBinds(t.all), err
 }
@@ -133,12 +139,12 @@ func ReturnBinds(dir string) error {
 		table, unread := mounts.Read()
 		own, _ := table.At(b.Home)
 		if there, _ := table.At(b.Dir); zfs.DatasetOf(own) != "" && there.Device != own.Device {
-			if failed := b.mount(table, own); !errors.Is(failed, errDirReused) {
+			if failed := b.mount(table, own); !errors.Is(failed, errDirReused) && !errors.Is(failed, errDirGone) {
 				unread = errors.Join(unread, failed)
 			}
 		}
 		if err = errors.Join(err, unread); !b.InReplica {
-			_ = Seal(b.Dir, false) // it may never have been sealed
+			unsealBind(b.Dir)
 		}
 	}
 	return errors.Join(err, os.Remove(file))

@@ -3,6 +3,7 @@ package place
 import (
 	"context"
 	"os"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -17,16 +18,16 @@ import (
 // bindRig is a replica on a real pool, and a directory for its bind mounts.
 type bindRig struct {
 	*testing.T
-	store              *Store
-	engine             *zfs.Host
-	dataset, home, out string
+	store                       *Store
+	engine                      *zfs.Host
+	replica, dataset, home, out string
 }
 
 func newBindRig(t *testing.T) *bindRig {
 	pool := realzfs.NewPool(t, 128)
 	e, err := zfs.New(zfs.Config{Pools: []string{pool.Name}})
 	must(t, err)
-	r := &bindRig{T: t, engine: e, dataset: pool.Name + "/media", home: pool.Dir + "/media", out: t.TempDir()}
+	r := &bindRig{T: t, engine: e, replica: "r", dataset: pool.Name + "/media", home: pool.Dir + "/media", out: t.TempDir()}
 	must(t, unix.Mount("none", r.out, "tmpfs", 0, ""))
 	t.Cleanup(func() { must(t, unix.Unmount(r.out, unix.MNT_DETACH)) })
 	r.store, err = Open(Config{
@@ -34,7 +35,7 @@ func newBindRig(t *testing.T) *bindRig {
 		Unsealed: func(dir string, err error) { t.Logf("%s: %v", dir, err) },
 	})
 	must(t, err, e.Create(t.Context(), r.dataset, nil, false), e.Mount(t.Context(), r.dataset))
-	must(t, r.store.Claim(t.Context(), Place{Replica: "r", Dataset: r.dataset, Path: r.home}), os.Mkdir(r.home+"/films", 0o755), os.WriteFile(r.home+"/films/a", nil, 0o644))
+	must(t, r.store.Claim(t.Context(), Place{Replica: "r", Dataset: r.dataset, Path: r.home, Tree: "t"}), os.Mkdir(r.home+"/films", 0o755), os.WriteFile(r.home+"/films/a", nil, 0o644))
 	t.Cleanup(func() { must(t, r.store.Release(context.Background(), "r")) })
 	return r
 }
@@ -47,7 +48,7 @@ func (r *bindRig) bind(source, name string) string {
 
 func (r *bindRig) tend(event BindEvent) []Bind {
 	r.Helper()
-	all, err := r.store.TendBinds(r.Context(), event, "r")
+	all, err := r.store.TendBinds(r.Context(), event, r.replica)
 	must(r.T, err)
 	return all
 }
@@ -139,4 +140,129 @@ func TestBindMountFollowsNoLinkAndHidesNothing(t *testing.T) {
 		t.Errorf("%+v remain", all)
 	}
 	r.expect(films, "open")
+}
+
+// addMember returns a rig for a further replica, which is mounted in the first.
+func (r *bindRig) addMember(name string) *bindRig {
+	m := *r
+	m.replica, m.dataset, m.home = name, r.dataset+"/"+name, r.home+"/"+name
+	must(r.T, r.engine.Create(r.Context(), m.dataset, nil, false), r.engine.Mount(r.Context(), m.dataset))
+	must(r.T, r.store.Claim(r.Context(), Place{Replica: name, Dataset: m.dataset, Path: m.home, Tree: "t", Nested: true}))
+	r.Cleanup(func() { must(r.T, r.store.Release(context.Background(), name)) })
+	return &m
+}
+
+func (r *bindRig) shows(dir string) bool {
+	table, err := mounts.Read()
+	must(r.T, err)
+	m, _ := table.At(dir)
+	return m.Source == r.dataset
+}
+
+func TestBindMountShowsTheSameMembersAgain(t *testing.T) {
+	r := newBindRig(t)
+	must(t, unix.Mount("", r.home, "", unix.MS_SHARED, ""))
+	member := r.addMember("private")
+	plain, all := r.bind("", "plain"), r.out+"/all"
+	must(t, os.Mkdir(all, 0o755), unix.Mount(r.home, all, "", unix.MS_BIND|unix.MS_REC, ""))
+	must(t, unix.MountSetattr(unix.AT_FDCWD, all, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}))
+	r.tend(Routine)
+	member.unmount()
+	r.unmount()
+	must(t, r.engine.Mount(t.Context(), r.dataset), unix.Mount("", r.home, "", unix.MS_SHARED, ""))
+	r.tend(Rebind)
+	member.mount()
+	if r.expect(plain, "rw"); member.shows(plain + "/private") {
+		t.Error("a plain bind mount shows a member")
+	}
+	member.expect(all+"/private", "ro")
+	member.expect(member.home, "rw")
+	member.unmount()
+	r.unmount()
+	r.tend(ForgetBinds)
+}
+
+func TestBindMountInAnotherReplicaWaitsForIt(t *testing.T) {
+	r := newBindRig(t)
+	holder := r.addMember("home")
+	whole := holder.bind("", "whole")
+	inHolder, inBind := holder.home+"/films", whole+"/again"
+	for _, dir := range []string{inHolder, inBind} {
+		must(t, os.Mkdir(dir, 0o755), unix.Mount(r.home+"/films", dir, "", unix.MS_BIND, ""))
+	}
+	r.tend(Routine)
+	holder.unmount()
+	r.unmount()
+	r.mount()
+	holder.mount()
+	r.expect(inHolder, "rw")
+	r.expect(inBind, "rw")
+	must(t, unix.Unmount(inBind, 0))
+	r.expect(inBind, "open") // a seal would be copied
+	holder.unmount()
+	r.unmount()
+	holder.tend(ForgetBinds)
+}
+
+func TestBoundFileTakesNoWritesWhileAway(t *testing.T) {
+	r := newBindRig(t)
+	file := r.out + "/app.conf"
+	must(t, os.WriteFile(file, nil, 0o600), unix.Mount(r.home+"/films/a", file, "", unix.MS_BIND, ""))
+	r.unmount()
+	if os.WriteFile(file, []byte("lost"), 0o600) == nil {
+		t.Error("the write has landed beside the share")
+	}
+	r.mount()
+	must(t, os.WriteFile(file, []byte("kept"), 0o600))
+	if text, _ := os.ReadFile(r.home + "/films/a"); string(text) != "kept" {
+		t.Errorf("the share has %q", text)
+	}
+	r.unmount()
+	r.tend(ForgetBinds)
+	must(t, os.Remove(file))
+}
+
+func TestNewLineOfFstabIsMountedOnACopy(t *testing.T) {
+	r := newBindRig(t)
+	dir := r.out + "/export"
+	must(t, r.engine.Unmount(t.Context(), r.dataset, false), r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "on"}))
+	r.mount()
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,nofail\n"), 0o600))
+	if all := r.tend(Routine); len(all) != 1 || !strings.Contains(all[0].Error, "missing") {
+		t.Errorf("without its directory: %+v", all)
+	}
+	must(t, os.Mkdir(dir, 0o755))
+	r.tend(Routine)
+	r.expect(dir, "ro")
+	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "off"}))
+	r.tend(Routine)
+	r.expect(dir, "rw")
+	r.unmount()
+	r.tend(ForgetBinds)
+}
+
+// At a boot, systemd binds the empty directory, and the mounts of the tree propagate to that.
+func TestPlainBindMountOfABootShowsNoMember(t *testing.T) {
+	r := newBindRig(t)
+	early, late := r.addMember("early"), r.addMember("late")
+	early.unmount()
+	late.unmount()
+	r.unmount()
+	must(t, unix.Mount("", path.Dir(r.home), "", unix.MS_SHARED, ""), os.MkdirAll(r.home, 0o755))
+	dir := r.bind("", "export")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,ro\n"), 0o600))
+	must(t, r.engine.Mount(t.Context(), r.dataset), r.engine.Mount(t.Context(), early.dataset))
+	if !early.shows(dir + "/early") {
+		t.Fatal("the mounts have not propagated")
+	}
+	r.tend(Rebind)
+	late.mount()
+	if r.expect(dir, "ro"); early.shows(dir+"/early") || late.shows(dir+"/late") || !early.shows(early.home) {
+		t.Error("it shows a member, or the member is unmounted")
+	}
+	early.unmount()
+	late.unmount()
+	r.unmount()
+	r.tend(ForgetBinds)
+	must(t, unix.Unmount(dir, 0))
 }

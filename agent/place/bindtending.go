@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"tarn/internal/mounts"
 )
 
@@ -39,17 +41,32 @@ func (t *tending) run(fstab []mounts.FstabLine) {
 	}
 }
 
-// note records a bind mount that is there.
+// note records a bind mount that is there. Whether it is recursive is decided once, since the mounts inside it come and go.
 func (t *tending) note(replica string, m replicaMounts, mount mounts.Mount) {
 	b, known := t.all[mount.Dir]
-	if !known || b.Replica != replica || b.Inside != mount.Root {
-		b = Bind{Replica: replica, Dataset: m.dataset, Dir: mount.Dir, Home: m.home, Inside: mount.Root, Options: mount.Options}
+	options := t.table.BindOptions(mount, m.own)
+	switch {
+	case !known || b.Replica != replica || b.Inside != mount.Root:
+		if len(t.table.Inside(mount)) == 0 && t.hasReplicaBelow(path.Join(m.home, mount.Root)) {
+			options[0] = "bind" // the members are unmounted, so it is unknown whether it showed them
+		}
+		b = Bind{Replica: replica, Dataset: m.dataset, Dir: mount.Dir, Home: m.home, Inside: mount.Root, Options: strings.Join(options, ",")}
+	case !b.InFstab && !b.Lowered && m.writable() && restrictions(b.Options) != restrictions(mount.Options): // a person has remounted it
+		if options[0] = "bind"; b.isRecursive() {
+			options[0] = "rbind"
+		}
+		b.Options = strings.Join(options, ",")
 	}
-	if !b.InFstab && !b.Lowered && m.writable() {
-		b.Options = mount.Options
-	}
-	b.Recursive = b.Recursive || slices.ContainsFunc(t.table, func(inner mounts.Mount) bool { return inner.Parent == mount.ID })
 	t.all[b.Dir] = b
+}
+
+func (t *tending) hasReplicaBelow(dir string) bool {
+	for _, m := range t.mounted {
+		if m.home != dir && within(m.home, dir) {
+			return true
+		}
+	}
+	return false
 }
 
 // followFstab records the bind mounts that a boot would have made, had their datasets been mounted then.
@@ -62,9 +79,9 @@ func (t *tending) followFstab(fstab []mounts.FstabLine) {
 		}
 		b, known := t.all[line.Dir]
 		b.Replica, b.Dataset, b.Dir, b.Home, b.Inside = id, m.dataset, line.Dir, m.home, path.Join("/", strings.TrimPrefix(line.Source, m.home))
-		b.InFstab, b.Options, b.Recursive = true, strings.Join(line.Options, ","), line.Has("rbind")
-		if listed[b.Dir] = true; known || m.has(b.Dir) || !m.isMounted() || t.mounts(id) {
-			t.all[b.Dir] = b // otherwise a person has unmounted it
+		b.InFstab, b.Options, b.Away = true, strings.Join(line.Options, ","), b.Away || !known && !m.has(b.Dir)
+		if listed[b.Dir] = true; known || m.has(b.Dir) || !m.writable() || t.mounts(id) {
+			t.all[b.Dir] = b // otherwise a person has unmounted it, or is about to mount it
 		}
 	}
 	for dir, b := range t.all {
@@ -101,8 +118,8 @@ func (t *tending) mounts(replica string) bool { return t.event == Rebind && t.re
 // tend makes the record of one bind mount and the mount agree.
 func (t *tending) tend(b Bind) {
 	m := t.mounted[b.Replica]
-	_, leaves := t.binds.leaving[b.Replica]
-	if b.InReplica = t.liesInReplica(b.Dir); m.home != "" {
+	holder, held := t.holderOf(b.Dir)
+	if b.InReplica = holder != "" || b.InReplica && b.Away; m.home != "" {
 		b.Dataset, b.Home = m.dataset, m.home
 	}
 	switch here := m.has(b.Dir); {
@@ -111,12 +128,12 @@ func (t *tending) tend(b Bind) {
 			_ = b.mount(t.table, m.own) // it is tarn's no longer, and has no record for an error
 		}
 		t.forget(b)
-	case leaves || !m.isMounted():
+	case t.leaves(b.Replica) || !m.isMounted() || holder != "" && (t.leaves(holder) || !held):
 		t.markAway(b)
 	case here:
 		t.markBack(b, b.adjust(t.table, m.own, b.Away || t.mounts(b.Replica)))
-	case b.Away || t.mounts(b.Replica):
-		t.restore(b, m)
+	case b.Away || t.mounts(b.Replica) || t.mounts(holder):
+		t.restore(b, m, b.InReplica && holder == "")
 	case t.binds.missing[b.Dir].IsZero():
 		t.binds.missing[b.Dir] = time.Now()
 	case time.Since(t.binds.missing[b.Dir]) >= forgetAfter:
@@ -124,9 +141,17 @@ func (t *tending) tend(b Bind) {
 	}
 }
 
-func (t *tending) restore(b Bind, m replicaMounts) {
+func (t *tending) leaves(replica string) bool {
+	_, leaves := t.binds.leaving[replica]
+	return leaves
+}
+
+// restore mounts a bind mount again. awaitsDir means that its directory is in a replica that is not mounted.
+func (t *tending) restore(b Bind, m replicaMounts, awaitsDir bool) {
 	switch err := b.mount(t.table, m.own); {
-	case errors.Is(err, errDirReused):
+	case errors.Is(err, errDirGone) && awaitsDir:
+		t.markAway(b)
+	case errors.Is(err, errDirReused), errors.Is(err, errDirGone) && !b.InFstab:
 		t.forget(b)
 	case err != nil:
 		if t.markAway(b); errors.Is(err, errHidesFiles) {
@@ -136,6 +161,7 @@ func (t *tending) restore(b Bind, m replicaMounts) {
 		t.all[b.Dir] = b
 	default:
 		t.markBack(b, !m.writable())
+		t.reread()
 	}
 }
 
@@ -165,15 +191,41 @@ func (t *tending) forget(b Bind) {
 
 func (t *tending) unseal(b Bind) {
 	if !b.InReplica && (b.Away || t.mounts(b.Replica)) { // a fence seals, too
-		_ = Seal(b.Dir, false) // the directory may be gone, or its file system may have no such flag
+		unsealBind(b.Dir)
 	}
 }
 
-func (t *tending) liesInReplica(dir string) bool {
-	for _, m := range t.mounted {
-		if m.home != "" && within(dir, m.home) {
-			return true
+// holderOf returns the replica among whose files a directory lies, at its own mountpoint or in a bind mount. mounted
+// means that those files are there now.
+func (t *tending) holderOf(dir string) (replica string, mounted bool) {
+	innermost := ""
+	holds := func(outer string) bool { return outer != dir && len(outer) > len(innermost) && within(dir, outer) }
+	for id, m := range t.mounted {
+		if holds(m.home) {
+			innermost, replica, mounted = m.home, id, m.isMounted()
 		}
 	}
-	return false
+	for _, outer := range t.all {
+		if holds(outer.Dir) {
+			innermost, replica, mounted = outer.Dir, outer.Replica, !outer.Away
+		}
+	}
+	return replica, mounted
+}
+
+// unmountHeld unmounts the bind mounts that lie in the event's replica, and would keep that from being unmounted.
+func (t *tending) unmountHeld() {
+	for _, b := range slices.Backward(sortedBinds(t.all)) {
+		if holder, _ := t.holderOf(b.Dir); holder == t.replica && t.mounted[b.Replica].has(b.Dir) {
+			_ = unix.Unmount(b.Dir, unix.UMOUNT_NOFOLLOW) // the unmount of the dataset reports a failure
+			t.reread()
+		}
+	}
+}
+
+// reread follows a change of the mounts, which may have propagated.
+func (t *tending) reread() {
+	if table, err := mounts.Read(); err == nil { // otherwise the next call does
+		t.table, t.mounted = table, t.mountsOfReplicas(table)
+	}
 }

@@ -21,13 +21,19 @@ func Seal(dir string, sealed bool) error {
 			return err
 		}
 	}
+	return sealBelowMounts(dir, unix.O_DIRECTORY, sealed)
+}
+
+// sealBelowMounts sets or clears the immutable flag of the directory or file that the mounts at a path cover. It opens
+// that with the further flags.
+func sealBelowMounts(dir string, further int, sealed bool) error {
 	// A copy of the parent's mount has nothing mounted on it.
 	parent, err := unix.OpenTree(unix.AT_FDCWD, path.Dir(dir), unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return &os.PathError{Op: "open_tree", Path: path.Dir(dir), Err: err}
 	}
 	defer unix.Close(parent)
-	below, err := unix.Openat(parent, path.Base(dir), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	below, err := unix.Openat(parent, path.Base(dir), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC|further, 0)
 	if err != nil {
 		return &os.PathError{Op: "open", Path: dir, Err: err}
 	}

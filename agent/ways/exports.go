@@ -46,6 +46,11 @@ func (m pathMap) follow(e export.ForeignEntry) []*tarnv1.ForeignExport {
 	if crossesMounts(e.Options) {
 		partial = m.cross(out)
 	}
+	if s.readOnly && len(out.GetDatasets()) > 0 && !out.GetGrant().GetReadOnly() { // the mounts below it may take writes
+		own := proto.CloneOf(out)
+		own.Crossed, own.Grant.ReadOnly, out.Datasets = nil, true, nil
+		partial = append([]*tarnv1.ForeignExport{own}, partial...)
+	}
 	if len(out.GetDatasets())+len(out.GetCrossed()) == 0 {
 		return partial
 	}
@@ -54,8 +59,8 @@ func (m pathMap) follow(e export.ForeignEntry) []*tarnv1.ForeignExport {
 
 func onlyDirectory(dir string) string { return "the export of only the directory " + dir }
 
-// cross adds to an export the file systems that are mounted below it. It returns an export of its own for each mount of
-// only a part of a wanted dataset.
+// cross adds to an export the file systems that are mounted below it. It returns an export of its own for each mount of a
+// wanted dataset that is read-only, or shows only a part.
 func (m pathMap) cross(e *tarnv1.ForeignExport) (partial []*tarnv1.ForeignExport) {
 	plain, listed := proto.CloneOf(e), map[string]bool{}
 	for _, name := range e.GetDatasets() {
@@ -68,6 +73,10 @@ func (m pathMap) cross(e *tarnv1.ForeignExport) (partial []*tarnv1.ForeignExport
 		case s.inside != "/":
 			part := proto.CloneOf(plain)
 			part.Datasets, part.Crossed, part.Grant.Unsupported = nil, []string{s.dataset}, onlyDirectory(dir)
+			partial = append(partial, part)
+		case s.readOnly && !plain.GetGrant().GetReadOnly():
+			part := proto.CloneOf(plain)
+			part.Datasets, part.Crossed, part.Grant.ReadOnly = nil, []string{s.dataset}, true
 			partial = append(partial, part)
 		case !listed[s.dataset]:
 			listed[s.dataset], e.Crossed = true, append(e.Crossed, s.dataset)

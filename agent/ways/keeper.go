@@ -4,11 +4,13 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"tarn/agent/place"
 	"tarn/internal/loop"
+	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -35,7 +37,7 @@ func NewBinds(root Tender, log *slog.Logger) *Binds {
 	return &Binds{root: root, log: log, turn: loop.NewTurn()}
 }
 
-// Tell passes an event on if the replica has bind mounts. The Watch makes up for a failure, or reports it.
+// Tell passes an event on if the replica has bind mounts, or may hold one. The Watch makes up for a failure, or reports it.
 func (b *Binds) Tell(ctx context.Context, event place.BindEvent, replica, dataset string) {
 	if b == nil {
 		return
@@ -45,13 +47,20 @@ func (b *Binds) Tell(ctx context.Context, event place.BindEvent, replica, datase
 	if b.known.Load() == nil {
 		_ = b.tend(ctx, place.Routine, "") // the replica's own call reports a failure
 	}
-	recorded := slices.ContainsFunc(b.last(), func(bind place.Bind) bool { return bind.Replica == replica })
-	if !recorded && len(zfs.MountedAt(dataset)) < 2 {
+	recorded := slices.ContainsFunc(b.last(), func(bind place.Bind) bool { return bind.Replica == replica || bind.InReplica })
+	if dirs := zfs.MountedAt(dataset); !recorded && len(dirs) < 2 && !(len(dirs) == 1 && isBoundByFstab(dirs[0])) {
 		return
 	}
 	if err := b.tend(ctx, event, replica); err != nil {
 		b.log.Warn("the bind mounts of a share could not be tended", "dataset", dataset, "event", event, "err", err)
 	}
+}
+
+// isBoundByFstab reports whether a line of /etc/fstab has a directory as its source, or one in it.
+func isBoundByFstab(dir string) bool {
+	return slices.ContainsFunc(mounts.ReadFstab(mounts.FstabFile), func(line mounts.FstabLine) bool {
+		return line.BindsAtBoot() && strings.HasPrefix(line.Source+"/", dir+"/")
+	})
 }
 
 // list returns the recorded bind mounts; after an error, the last known ones.
@@ -60,7 +69,7 @@ func (b *Binds) list(ctx context.Context) (all []*tarnv1.BindMount, err error) {
 	defer cancel()
 	err = b.tend(ctx, place.Routine, "")
 	for _, bind := range b.last() {
-		all = append(all, &tarnv1.BindMount{Dataset: bind.Dataset, Path: bind.Dir, Source: bind.Source(), Error: bind.Error})
+		all = append(all, &tarnv1.BindMount{Dataset: bind.Dataset, Path: bind.Dir, Source: bind.Source(), Options: bind.Options, Error: bind.Error})
 	}
 	return all, err
 }

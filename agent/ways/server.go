@@ -42,7 +42,7 @@ type Dataset struct {
 // To returns the ways to datasets, which are sorted by name. away are the bind mounts that come back with their datasets.
 func (s Server) To(datasets []Dataset, away []*tarnv1.BindMount) *tarnv1.Ways {
 	m := newMap(s.Mounts, datasets)
-	out := &tarnv1.Ways{UnreadFiles: s.Unread, Binds: m.binds(s.Mounts)}
+	out := &tarnv1.Ways{UnreadFiles: s.Unread, Binds: m.binds(s.Mounts), EarlyMounts: m.earlyMounts(s.Fstab)}
 	for _, b := range slices.Concat(away, m.bindsOf(s.Fstab)) {
 		out.Binds = m.addBind(out.GetBinds(), b)
 	}
@@ -62,6 +62,8 @@ func (s Server) To(datasets []Dataset, away []*tarnv1.BindMount) *tarnv1.Ways {
 type spot struct {
 	dataset string // "" for other file systems than ZFS
 	inside  string // "/" for the whole of it
+	// readOnly means that the mount refuses the writes that an export allows.
+	readOnly bool
 }
 
 // pathMap says to which file system each path leads.
@@ -74,7 +76,7 @@ type pathMap struct {
 func newMap(table mounts.Table, datasets []Dataset) pathMap {
 	m := pathMap{spots: map[string]spot{}, datasets: map[string]Dataset{}, homes: map[string]string{}}
 	for _, mount := range table {
-		m.spots[mount.Dir] = spot{zfs.DatasetOf(mount), mount.Root}
+		m.spots[mount.Dir] = spot{zfs.DatasetOf(mount), mount.Root, mounts.IsReadOnly(mount.Options)}
 	}
 	for _, d := range datasets {
 		if m.datasets[d.Name] = d; d.Mountpoint == "" || d.LeftOut {
@@ -82,7 +84,7 @@ func newMap(table mounts.Table, datasets []Dataset) pathMap {
 		}
 		m.homes[d.Mountpoint] = d.Name
 		if _, taken := m.spots[d.Mountpoint]; !taken {
-			m.spots[d.Mountpoint] = spot{d.Name, "/"}
+			m.spots[d.Mountpoint] = spot{dataset: d.Name, inside: "/"}
 		}
 	}
 	return m
@@ -98,7 +100,7 @@ func (m pathMap) wanted(dataset string) bool {
 func (m pathMap) resolve(dir string) spot {
 	for at := dir; ; at = path.Dir(at) {
 		if s, mounted := m.spots[at]; mounted || at == "/" {
-			return spot{s.dataset, path.Join("/", s.inside, strings.TrimPrefix(dir, at))}
+			return spot{s.dataset, path.Join("/", s.inside, strings.TrimPrefix(dir, at)), s.readOnly}
 		}
 	}
 }

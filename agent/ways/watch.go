@@ -116,6 +116,11 @@ func byReplica(all *tarnv1.Ways, ids map[string]string) (list []*tarnv1.ReplicaW
 			w.Exports = append(w.Exports, e)
 		}
 	}
+	for _, early := range all.GetEarlyMounts() {
+		if early.GetStopsBoot() && len(of(early.GetDataset()).GetEarlyMounts()) < maxPerReplica {
+			index[early.GetDataset()].EarlyMounts = append(index[early.GetDataset()].EarlyMounts, early)
+		}
+	}
 	for _, failed := range []bool{true, false} {
 		for _, b := range all.GetBinds() {
 			if hasFailed(b) != failed {

@@ -69,18 +69,45 @@ func TestExportsAreFollowedByFileSystem(t *testing.T) {
 	}
 }
 
+func TestReadOnlyMountLimitsItsExport(t *testing.T) {
+	for readOnly, want := range map[string]string{"/export/srv": "[] [tank/srv/vm] false; [tank/srv] [] true", "/export/srv/vm": "[tank/srv] [] false; [] [tank/srv/vm] true"} {
+		s := Server{
+			Mounts:  mounts.Parse(strings.Replace(mountinfo, " "+readOnly+" rw", " "+readOnly+" ro", 1)),
+			Exports: []export.ForeignEntry{{Path: "/export/srv", Client: "*", Options: []string{"rw", "crossmnt"}}},
+		}
+		var got []string
+		for _, e := range s.To(tree(), nil).GetExports() {
+			got = append(got, fmt.Sprint(e.GetDatasets(), e.GetCrossed(), e.GetGrant().GetReadOnly()))
+		}
+		if strings.Join(got, "; ") != want {
+			t.Errorf("with a read-only %s: %q", readOnly, got)
+		}
+	}
+}
+
 func TestBindMountsAreListedWithTheirLinesOfFstab(t *testing.T) {
 	s := Server{Mounts: mounts.Parse(mountinfo), Fstab: mounts.ParseFstab(`/tank/srv /export/srv none bind
 /tank/srv/vm/iso /mnt/iso none bind,ro
 /tank/srv/vm/ /mnt/a\040b none rbind,nofail
 /tank/srv/vm /mnt/never none bind,noauto
 #/tank/srv/vm /mnt/old none bind
-/tank/srv/cache /mnt/cache none bind`)}
+/tank/srv/cache /mnt/cache none bind,nofail
+/srv/data /tank/srv/inner none bind
+tmpfs /tank/srv/vm/tmp tmpfs nofail
+/dev/sda2 none swap sw`)}
 	var got []string
-	for _, b := range s.To(tree(), nil).GetBinds() {
-		got = append(got, fmt.Sprint(b.GetSource(), " ", b.GetPath(), " ", b.GetFstabLine()))
+	found := s.To(tree(), nil)
+	for _, b := range found.GetBinds() {
+		got = append(got, fmt.Sprint(b.GetSource(), " ", b.GetPath(), " ", b.GetOptions()))
 	}
-	if want := []string{"/tank/srv /export/srv 0", "/tank/srv/vm/iso /mnt/iso 2", "/tank/srv/vm /mnt/a b 0"}; !slices.Equal(got, want) {
+	for _, m := range found.GetEarlyMounts() {
+		got = append(got, fmt.Sprint(m.GetLine(), " ", m.GetDataset(), " ", m.GetPath(), " ", m.GetStopsBoot(), m.GetForeign()))
+	}
+	want := []string{
+		"/tank/srv /export/srv bind", "/tank/srv/vm/iso /mnt/iso bind", "/tank/srv/vm /mnt/a b rbind,nofail",
+		"2 tank/srv/vm /tank/srv/vm/iso true false", "7 tank/srv /tank/srv/inner true true", "8 tank/srv/vm /tank/srv/vm/tmp false true",
+	}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

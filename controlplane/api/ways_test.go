@@ -22,13 +22,14 @@ func TestForeignExportsAndBindMountsAreTold(t *testing.T) {
 		Exports: []*tarnv1.ForeignExport{{Origin: tarnv1.ExportOrigin_EXPORT_ORIGIN_TABLE, Path: "/a b", Grant: &tarnv1.ClientGrant{Client: "2001:db8::/32"}}},
 		Binds:   []*tarnv1.BindMount{{Path: "/both"}, {Path: "/here", Error: "a link is in the way"}},
 	})
-	report(target, &tarnv1.Ways{Binds: []*tarnv1.BindMount{{Path: "/both"}}})
+	report(target, &tarnv1.Ways{Binds: []*tarnv1.BindMount{{Path: "/both"}}, EarlyMounts: []*tarnv1.EarlyMount{{Line: 7, StopsBoot: true}}})
 	texts := map[tarnv1.ProblemKind]string{}
 	for _, p := range s.problems() {
 		texts[p.GetKind()] += p.GetText()
 	}
 	if !strings.Contains(texts[tarnv1.ProblemKind_PROBLEM_KIND_FOREIGN_EXPORT], "`exportfs -u '[2001:db8::]/32:/a b'`") ||
-		!strings.Contains(texts[tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST], "/here") {
+		!strings.Contains(texts[tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST], "/here") ||
+		!strings.Contains(texts[tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST], "line 7 of /etc/fstab") {
 		t.Errorf("the problems are %v", texts)
 	}
 	preview, err := s.Operator().Replicas.PreviewPromotion(t.Context(), &tarnv1.GetRequest{Id: target.GetId()})

@@ -7,7 +7,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// checkWays finds the foreign exports and the lost bind mounts of a host's replicas.
+// checkWays finds the foreign exports of a host's replicas, and the mounts that are lost or would fail at a boot.
 func (t *tally) checkWays(h *tarnv1.Host) {
 	seen, heard := t.Soft.Host(h.GetId())
 	if !heard || isDown(h) {
@@ -30,6 +30,9 @@ func (t *tally) checkWays(h *tarnv1.Host) {
 			f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST, "tarn runbook lost-bind-mount"
 			t.addProblem(f, "%s lacks its bind mount at %s on %s: %s. tarn keeps trying; `%s` says how to end that.",
 				t.shareText(s), binds[i].GetPath(), h.GetName(), binds[i].GetError(), f.command)
+		} else if early := found.GetWays().GetEarlyMounts(); len(early) > 0 {
+			f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST, "tarn runbook lost-bind-mount"
+			t.addProblem(f, "%s will not boot because of %s: %s. Add the option nofail to that line.", h.GetName(), t.shareText(s), display.EarlyMount(early[0]))
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -139,13 +140,28 @@ func (r *replication) namedMembers(ctx context.Context, group *tarnv1.Share, w w
 	return byDataset, err
 }
 
-// checkNamedMembers refuses a request for an existing group that names a dataset which is no member.
+// checkNamedMembers refuses a request for an existing group that names a dataset which is no member, or whose rules
+// would stay against the request.
 func (r *replication) checkNamedMembers(ctx context.Context, group *tarnv1.Share) error {
 	w := accessOf(r.req)
 	members, err := r.namedMembers(ctx, group, w)
 	for _, name := range w.members() {
 		if err == nil && members[name] == nil {
 			return refuse(connect.CodeInvalidArgument, "%s is no member of the group", name).next("`tarn group show %s` lists the members", group.GetId())
+		}
+		err = cmp.Or(err, r.checkOwnRules(ctx, members[name], w.named[name]))
+	}
+	return err
+}
+
+// checkOwnRules refuses an entry that a rule of the member contradicts. A repeated request neither removes nor raises one.
+func (r *replication) checkOwnRules(ctx context.Context, member *tarnv1.Share, a *tarnv1.ClientAccess) error {
+	have, err := r.api.AccessRules.ListAccessRules(ctx, &tarnv1.ListAccessRulesRequest{ShareId: member.GetId()})
+	for _, rule := range have.GetAccessRules() {
+		writes := slices.ContainsFunc(a.GetAllow(), func(to string) bool { return samePrefix(to, rule.GetAccessTo()) })
+		if !rule.GetDenied() && (a.GetNoClients() || writes && rule.GetAccessLevel() == tarnv1.AccessLevel_ACCESS_LEVEL_RO) {
+			return refused(cause.Conflict, "%s has another rule for %s", a.GetDataset(), rule.GetAccessTo()).
+				next("`tarn access deny %s %s` removes it; then repeat the command", member.GetId(), rule.GetAccessTo())
 		}
 	}
 	return err

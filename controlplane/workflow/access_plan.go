@@ -180,7 +180,7 @@ func (r *replication) accessObstacle(plan *tarnv1.ReplicatePlan, c accessCompari
 	})
 	unsupported := todayOf(removing).unsupported(slices.Concat(c.ways.GetMembers(), c.ways.GetWaiting()))
 	saysNothing := !slices.ContainsFunc(c.wanted.entries(), namesClients)
-	switch fstab := slices.IndexFunc(c.ways.GetBinds(), func(b *tarnv1.BindMount) bool { return b.GetFstabLine() > 0 }); {
+	switch fstab := slices.IndexFunc(c.ways.GetEarlyMounts(), (*tarnv1.EarlyMount).GetStopsBoot); {
 	case saysNothing && slices.Contains(found.GetSwitchedOff(), "sharenfs") && !found.GetOnlyExports() && len(unsupported) == 0:
 		return refuse(connect.CodeInvalidArgument, "%s has NFS clients by sharenfs, which is switched off", r.req.GetDataset()).next("name them with --allow PREFIX")
 	case len(unsupported) > 0:
@@ -189,8 +189,7 @@ func (r *replication) accessObstacle(plan *tarnv1.ReplicatePlan, c accessCompari
 	case found.GetOnlyExports():
 		return refused(cause.InUse, "%s: %s", host, found.GetObstacle()).next("end the exports of the datasets, and name their clients with --allow and --allow-ro")
 	case fstab >= 0:
-		b := c.ways.GetBinds()[fstab]
-		return refused(cause.InUse, "%s would not boot: line %d of /etc/fstab binds %s before tarn has mounted it", host, b.GetFstabLine(), b.GetSource()).
+		return refused(cause.InUse, "%s would not boot: %s", host, display.EarlyMount(c.ways.GetEarlyMounts()[fstab])).
 			next("add the option nofail to that line, and repeat the command")
 	}
 	return c.checkNamed()

@@ -62,6 +62,18 @@ func TestTodaysAccessFollowsTheServersPrecedence(t *testing.T) {
 	}
 }
 
+func TestChildsExportHoldsForEveryClientThatItMatches(t *testing.T) {
+	crossing, everyone := line(top, "10.0.0.0/8", false, "root"), line(top+"/docs", "*", true, "root")
+	crossing.Crossed, everyone.Prefixes = []string{top + "/docs"}, []string{"0.0.0.0/0", "::/0"}
+	plan := compare(&tarnv1.Ways{KernelServer: true, Members: []string{top, top + "/docs"}, Exports: []*tarnv1.ForeignExport{crossing, everyone}}, nil)
+	if docs := plan.GetKeep()[len(plan.GetKeep())-1]; docs.GetDataset() != top+"/docs" || len(docs.GetAllow()) > 0 || len(docs.GetAllowRo()) != 2 {
+		t.Errorf("it advises %v", plan.GetKeep())
+	}
+	if before := plan.GetChanges()[1].GetBefore(); len(before) != 1 || !before[0].GetReadOnly() {
+		t.Errorf("today's access is %v", before)
+	}
+}
+
 func TestAccessIsRefusedOnlyWhereItWouldChangeUnasked(t *testing.T) {
 	property := func(holder, unsupported string) *tarnv1.ForeignExport {
 		e := line(holder, "10.0.0.0/8", true, "root")
@@ -71,7 +83,7 @@ func TestAccessIsRefusedOnlyWhereItWouldChangeUnasked(t *testing.T) {
 	inFile, anyone := line(top+"/a", "10.0.0.1", false, "none"), &tarnv1.ClientAccess{Allow: []string{"10.0.0.0/8"}}
 	for name, c := range map[string]struct {
 		exports []*tarnv1.ForeignExport
-		bind    *tarnv1.BindMount
+		early   []*tarnv1.EarlyMount
 		ganesha bool
 		access  *tarnv1.ClientAccess
 		refusal string
@@ -85,19 +97,16 @@ func TestAccessIsRefusedOnlyWhereItWouldChangeUnasked(t *testing.T) {
 		"a line":                       {exports: []*tarnv1.ForeignExport{inFile}, access: anyone, refusal: "the host's obstacle"},
 		"a line beside another server": {exports: []*tarnv1.ForeignExport{inFile}, ganesha: true},
 		"two kinds of squashing":       {exports: []*tarnv1.ForeignExport{inFile, line(top+"/a", "10.0.0.2", false, "all")}, refusal: "squashing that differs"},
-		"a bind mount at boot":         {bind: &tarnv1.BindMount{FstabLine: 3}, refusal: "line 3 of /etc/fstab"},
+		"a bind mount at boot":         {early: []*tarnv1.EarlyMount{{Line: 2}, {Line: 3, StopsBoot: true}}, refusal: "line 3 of /etc/fstab"},
 		"a misspelt member":            {access: &tarnv1.ClientAccess{Dataset: top + "/b", NoClients: true}, refusal: "does not become a member"},
 	} {
 		found := &tarnv1.ManageFinding{Ways: &tarnv1.Ways{KernelServer: !c.ganesha, Exports: c.exports, Members: []string{top, top + "/a"}, Waiting: []string{top + "/waits"}}}
-		if found.Ways.Binds = []*tarnv1.BindMount{c.bind}; len(c.exports) > 0 && c.exports[0].GetHolder() == top {
+		if found.Ways.EarlyMounts = c.early; len(c.exports) > 0 && c.exports[0].GetHolder() == top {
 			found.SwitchedOff = []string{"sharenfs"}
 		} else if len(c.exports) > 0 && c.exports[0] == inFile && !c.ganesha {
 			found.Obstacle, found.OnlyExports = "the host's obstacle", true
 		}
 		r := &replication{req: &tarnv1.ReplicateDatasetRequest{Dataset: top, Recursive: true, Access: []*tarnv1.ClientAccess{c.access}}}
-		if c.bind == nil {
-			found.Ways.Binds = nil
-		}
 		err := r.planAccess(&tarnv1.ReplicatePlan{Preview: &tarnv1.ManagePreview{Finding: found}}, nil)
 		_, explained := client.Detail[*tarnv1.ReplicatePlan](err)
 		if (err == nil) != (c.refusal == "") || err != nil && (!strings.Contains(err.Error(), c.refusal) || !explained || connect.CodeOf(err) == connect.CodeUnknown) {

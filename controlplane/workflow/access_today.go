@@ -40,11 +40,23 @@ func todayOf(exports []*tarnv1.ForeignExport) today {
 
 // shadows reports whether a client that walks down from the export far meets the export near.
 func shadows(near, far *tarnv1.ForeignExport) bool {
-	below := far.GetPath() == "/" || near.GetPath() == far.GetPath() || isBelow(near.GetPath(), far.GetPath())
-	return below && near.GetGrant().GetClient() == far.GetGrant().GetClient()
+	if near.GetGrant().GetClient() == far.GetGrant().GetClient() {
+		return near.GetPath() == far.GetPath() || isBelow(near.GetPath(), far.GetPath())
+	}
+	escapes := func(text string) bool { return !intercepts(near, far, prefixOf(text)) }
+	return len(far.GetPrefixes()) > 0 && !slices.ContainsFunc(far.GetPrefixes(), escapes)
 }
 
-func isBelow(inner, outer string) bool { return strings.HasPrefix(inner, outer+"/") }
+// intercepts reports whether all clients of p meet the export near when they walk down from the export far.
+func intercepts(near, far *tarnv1.ForeignExport, p netip.Prefix) bool {
+	return isBelow(near.GetPath(), far.GetPath()) && slices.ContainsFunc(near.GetPrefixes(), func(text string) bool {
+		return prefixOf(text).Bits() <= p.Bits() && prefixOf(text).Overlaps(p)
+	})
+}
+
+func isBelow(inner, outer string) bool {
+	return inner != outer && strings.HasPrefix(inner, strings.TrimSuffix(outer, "/")+"/")
+}
 
 // grants returns the access to a dataset as its exports spell it, without repetitions.
 func (t today) grants(dataset string) (all []*tarnv1.ClientGrant) {
@@ -66,7 +78,8 @@ func (t today) rules(dataset string) map[netip.Prefix]*tarnv1.ClientGrant {
 			covers := func(outer netip.Prefix) bool {
 				return outer.Bits() <= p.Bits() && outer.Overlaps(p) && outer.IsSingleIP() == p.IsSingleIP()
 			}
-			if slices.ContainsFunc(earlier[e.GetPath()], covers) {
+			first := func(near *tarnv1.ForeignExport) bool { return intercepts(near, e, p) }
+			if slices.ContainsFunc(earlier[e.GetPath()], covers) || slices.ContainsFunc(t[dataset], first) {
 				continue
 			}
 			if e.GetGrant().GetClient() != "*" {

@@ -254,6 +254,9 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 	if err := r.grantAccess(ctx, out); err != nil {
 		return after("the dataset is a share, and not all its clients have access yet", err)
 	}
+	if len(out.GetAwaitedDatasets()) > 0 { // the share keeps an interrupted request only until it has a copy
+		return nil
+	}
 	create := &tarnv1.CreateReplicaRequest{
 		ShareId: id, FromDataset: r.copyDataset(), Dataset: r.req.GetInto(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(),
 	}

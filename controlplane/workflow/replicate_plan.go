@@ -202,9 +202,12 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 	}
 	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" && plan.GetPreview().GetFinding().GetTree().GetFitsBackup() {
 		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), obstacle).next("some datasets of the tree fit only into a backup, which is never promoted: --backup makes that. Or: %s", r.otherPlace())
+	} else if p.GetCopy().GetOnlyExports() {
+		return refused(cause.InUse, "%s: %s", r.to.GetName(), obstacle).next("do that on %s, and repeat the command", r.to.GetName())
 	} else if obstacle != "" {
 		return refused(cause.NoPlace, "%s: %s", r.to.GetName(), obstacle).next("%s", r.otherPlace())
 	}
+	plan.CopyNfs4Root = p.GetCopy().GetWays().GetNfs4Root()
 	plan.UnencryptedBelow = p.GetCopy().GetUnencryptedBelow()
 	if p.GetCopy().GetContainer() { // the members' copies may exist
 		plan.Preview.Copy = &tarnv1.ManageFinding{ModifiedCount: p.GetCopy().GetModifiedCount(), Ways: p.GetCopy().GetWays()}

@@ -93,3 +93,8 @@ func Grant(g *tarnv1.ClientGrant) string {
 	}
 	return g.GetClient() + " (" + strings.Join(parts, ", ") + ")"
 }
+
+// EarlyMount says why a line of /etc/fstab fails at a boot.
+func EarlyMount(m *tarnv1.EarlyMount) string {
+	return fmt.Sprintf("line %d of /etc/fstab needs %s before tarn has mounted it", m.GetLine(), m.GetPath())
+}

@@ -28,6 +28,9 @@ func (l FstabLine) BindsAtBoot() bool {
 	return l.Has("bind", "rbind") && !l.Has("noauto") && path.IsAbs(l.Source) && path.IsAbs(l.Dir)
 }
 
+// StopsBoot reports whether a boot ends in emergency mode if the line fails (systemd.mount(5)).
+func (l FstabLine) StopsBoot() bool { return !l.Has("noauto", "nofail", "x-systemd.automount") }
+
 // ReadFstab returns the lines of a file, or none if it cannot be read.
 func ReadFstab(file string) []FstabLine {
 	text, _ := os.ReadFile(file) // a host may have none

@@ -77,10 +77,12 @@ func TestExports(t *testing.T) {
 		s.sh(client, "for v in 3 4.2; do mkdir /held$v; mount -t nfs -o vers=$v s1:/tank/srv/vm /held$v; done")
 	})
 	s.step("stopped agent", func() {
+		s.sh(s1, "mkdir /mnt/view /tank/srv/vm/docs; mount -o bind,ro /tank/srv /mnt/view; mount --bind /tank/srv/docs /tank/srv/vm/docs")
 		s.sh(s1, "mkdir -p /mnt/docs; mount -o bind,ro /tank/srv/docs/pub /mnt/docs; systemctl stop tarn-agent")
 		s.sh(s1, "test ! -e /export/media/name; ! touch /export/media/lost || exit 1; ! touch /mnt/docs/lost || exit 1; systemctl start tarn-agent")
-		s.until(s1, "test -e /export/media/name && findmnt -O ro /mnt/docs && tarn check")
-		s.sh(s1, "umount /mnt/docs; rmdir /mnt/docs")
+		s.until(s1, "test -e /export/media/name && findmnt -O ro /mnt/docs && findmnt -O ro /mnt/view && test -e /tank/srv/vm/docs/name && tarn check")
+		s.sh(s1, "test -e /tank/srv/private/name; test ! -e /mnt/view/private/name; ! journalctl -u tarn-agent | grep 'it is fenced'")
+		s.sh(s1, "for dir in /mnt/docs /mnt/view /tank/srv/vm/docs; do umount $dir; rmdir $dir; done")
 	})
 	s.step("reboot", func() {
 		s.do("reboot", string(s1))
@@ -107,10 +109,12 @@ func TestExports(t *testing.T) {
 	s.step("promotion", func() {
 		plan := s.until(s1, "tarn promote srv --to s2 --yes")
 		s.says(plan, "NFS clients have to mount it from s2", "the bind mount /export/media is missing on s2")
+		s.sh(s2, "mkdir -p /export/media; echo '"+regexp.MustCompile(`/tank/srv/media /export/media none \S+`).FindString(plan)+"' >>/etc/fstab; mount /export/media")
 		s.hasAccess(s2, onCopy)
 		s.sh(s1, "! touch /export/media/lost")
 		s.until(s1, "tarn check && tarn promote srv --to s1 --yes")
 		s.until(s1, "test -e /export/media/name && touch /export/media/pub/local")
+		s.until(s2, "test -e /export/media/name && ! touch /export/media/pub/stray")
 		s.hasAccess(s1, after)
 	})
 	s.step("leaving", func() {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -102,8 +103,8 @@ func (s switchover) consequences() (lines []string) {
 }
 
 func missingBindText(b *tarnv1.BindMount, host string) string {
-	return fmt.Sprintf("the bind mount %s is missing on %s; if programs there need it, make that directory, and add to /etc/fstab: %s %s none bind,nofail",
-		b.GetPath(), host, fstabWord(b.GetSource()), fstabWord(b.GetPath()))
+	return fmt.Sprintf("the bind mount %s is missing on %s; if programs there need it, make that mountpoint, and add to /etc/fstab: %s %s none %s,nofail",
+		b.GetPath(), host, fstabWord(b.GetSource()), fstabWord(b.GetPath()), cmp.Or(b.GetOptions(), "bind"))
 }
 
 func fstabWord(path string) string { return strings.ReplaceAll(path, " ", `\040`) }

@@ -187,10 +187,11 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 	if err != nil {
 		return nil, err
 	}
-	flags, r := waitFlags{Timeout: c.Timeout}, answer.GetReplica()
+	flags := waitFlags{Timeout: c.Timeout}
 	if err := a.awaitNamedMembers(ctx, flags, req, answer); err != nil {
 		return nil, err
 	}
+	r := answer.GetReplica()
 	for _, rule := range answer.GetAccessRules() {
 		if _, err := a.awaitRule(ctx, flags, rule); err != nil {
 			return nil, err
@@ -211,15 +212,16 @@ func (c *replicateCmd) complete(ctx context.Context, a *app, req *tarnv1.Replica
 	return r, a.awaitMembers(ctx, flags, r.GetShareId())
 }
 
-// awaitNamedMembers repeats a request until the datasets that it names have joined, and adds their rules to answer.
+// awaitNamedMembers repeats a request until the datasets that it names have joined, and adds their rules and
+// the copy to answer.
 func (a *app) awaitNamedMembers(ctx context.Context, flags waitFlags, req *tarnv1.ReplicateDatasetRequest, answer *tarnv1.ReplicateDatasetResponse) error {
 	if len(answer.GetAwaitedDatasets()) == 0 {
 		return nil
 	}
-	a.SetPending("the copy is made, but not all NFS clients have access yet", "the same command lets them in")
+	a.SetPending("the tree has no copy yet, and not all NFS clients have access", "the same command goes on")
 	return a.await(ctx, flags, "access to "+req.GetDataset(), func(ctx context.Context) (progress, error) {
 		next, err := a.api.Shares.ReplicateDataset(ctx, req)
-		answer.AccessRules = append(answer.AccessRules, next.GetAccessRules()...)
+		answer.Replica, answer.AccessRules = next.GetReplica(), append(answer.AccessRules, next.GetAccessRules()...)
 		if waiting := next.GetAwaitedDatasets(); len(waiting) > 0 {
 			return progress{text: "waits for the members " + command.SomeOf(waiting), fraction: -1}, err
 		}

@@ -38,6 +38,9 @@ func (c *replicateCmd) printClients(w io.Writer, req *tarnv1.ReplicateDatasetReq
 	}
 	if hasClients(c.access) {
 		printNFS4Root(w, found.GetWays().GetNfs4Root(), cmp.Or(found.GetPath(), found.GetMountpoint()))
+		if root := cmp.Or(plan.GetCopyNfs4Root(), plan.GetPreview().GetCopy().GetWays().GetNfs4Root()); root != nil {
+			planLine(w, "after a promotion, NFSv4 clients do not find it by its path on %s, unless you %s there", hostpool.Host(req.GetToHost()), removeNFS4Root(root))
+		}
 	}
 }
 
@@ -142,9 +145,9 @@ func stepsToKeep(access *tarnv1.AccessPlan, ways *tarnv1.Ways) (steps []string) 
 	if reloads {
 		add(display.ReloadExports)
 	}
-	for _, b := range ways.GetBinds() {
-		if b.GetFstabLine() > 0 {
-			add(fmt.Sprintf("add the option nofail to line %d of /etc/fstab (%s), or the host does not boot", b.GetFstabLine(), b.GetPath()))
+	for _, m := range ways.GetEarlyMounts() {
+		if m.GetStopsBoot() {
+			add(fmt.Sprintf("add the option nofail to line %d of /etc/fstab (%s), or the host does not boot", m.GetLine(), m.GetPath()))
 		}
 	}
 	anyPort := func(e *tarnv1.ForeignExport) bool { return e.GetGrant().GetAnyPort() }
@@ -189,6 +192,11 @@ func printOtherWays(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarn
 	}
 	for _, b := range ways.GetBinds() {
 		planLine(w, "the bind mount %s of %s goes and comes back with the share; tarn does not make it on other hosts", b.GetPath(), b.GetSource())
+	}
+	for _, m := range ways.GetEarlyMounts() {
+		if m.GetForeign() {
+			planLine(w, "%s; tarn does not make that mount, so run `mount %s` whenever the share has been mounted", display.EarlyMount(m), shellWord(m.GetPath()))
+		}
 	}
 	if users := ways.GetContainers(); len(users) > 0 {
 		planLine(w, "it is mounted in containers or services, by %s", strings.Join(users, ", "))

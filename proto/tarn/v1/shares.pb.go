@@ -1811,7 +1811,9 @@ type ReplicatePlan struct {
 	// See ManageFinding.unencrypted_below.
 	UnencryptedBelow string `protobuf:"bytes,543,opt,name=unencrypted_below,json=unencryptedBelow,proto3" json:"unencrypted_below,omitempty"`
 	// Unset for a backup. If the access to the dataset is a reason to refuse the request, the plan is a detail of the error.
-	Access        *AccessPlan `protobuf:"bytes,600,opt,name=access,proto3" json:"access,omitempty"`
+	Access *AccessPlan `protobuf:"bytes,600,opt,name=access,proto3" json:"access,omitempty"`
+	// The export with fsid=0 on the host of a new copy.
+	CopyNfs4Root  *ForeignExport `protobuf:"bytes,601,opt,name=copy_nfs4_root,json=copyNfs4Root,proto3" json:"copy_nfs4_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1907,13 @@ func (x *ReplicatePlan) GetUnencryptedBelow() string {
 func (x *ReplicatePlan) GetAccess() *AccessPlan {
 	if x != nil {
 		return x.Access
+	}
+	return nil
+}
+
+func (x *ReplicatePlan) GetCopyNfs4Root() *ForeignExport {
+	if x != nil {
+		return x.CopyNfs4Root
 	}
 	return nil
 }
@@ -8180,7 +8189,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
 	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12*\n" +
-	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\xdc\x02\n" +
+	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\x9b\x03\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
@@ -8192,7 +8201,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x14snapshots_one_by_one\x18\x9d\x04 \x01(\bR\x11snapshotsOneByOne\x12\x1a\n" +
 	"\bpool_key\x18\x9e\x04 \x01(\bR\apoolKey\x12,\n" +
 	"\x11unencrypted_below\x18\x9f\x04 \x01(\tR\x10unencryptedBelow\x12,\n" +
-	"\x06access\x18\xd8\x04 \x01(\v2\x13.tarn.v1.AccessPlanR\x06access\"B\n" +
+	"\x06access\x18\xd8\x04 \x01(\v2\x13.tarn.v1.AccessPlanR\x06access\x12=\n" +
+	"\x0ecopy_nfs4_root\x18\xd9\x04 \x01(\v2\x16.tarn.v1.ForeignExportR\fcopyNfs4Root\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +
@@ -9023,35 +9033,36 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*AccessRule)(nil),                    // 130: tarn.v1.AccessRule
 	(*Replica)(nil),                       // 131: tarn.v1.Replica
 	(*AccessPlan)(nil),                    // 132: tarn.v1.AccessPlan
-	(Status)(0),                           // 133: tarn.v1.Status
-	(*FieldViolation)(nil),                // 134: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 135: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 136: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 137: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 138: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 139: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 140: tarn.v1.OwnerSilent
-	(*BindMount)(nil),                     // 141: tarn.v1.BindMount
-	(*Promotion)(nil),                     // 142: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 143: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 144: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 145: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 146: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 147: tarn.v1.LockAction
-	(*Lock)(nil),                          // 148: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 149: tarn.v1.UserMessage
-	(*Host)(nil),                          // 150: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 151: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 152: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 153: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 154: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 155: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 156: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 157: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 158: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 159: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 160: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 161: tarn.v1.DivergentDetail
+	(*ForeignExport)(nil),                 // 133: tarn.v1.ForeignExport
+	(Status)(0),                           // 134: tarn.v1.Status
+	(*FieldViolation)(nil),                // 135: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 136: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 137: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 138: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 139: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 140: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 141: tarn.v1.OwnerSilent
+	(*BindMount)(nil),                     // 142: tarn.v1.BindMount
+	(*Promotion)(nil),                     // 143: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 144: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 145: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 146: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 147: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 148: tarn.v1.LockAction
+	(*Lock)(nil),                          // 149: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 150: tarn.v1.UserMessage
+	(*Host)(nil),                          // 151: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 152: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 153: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 154: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 155: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 156: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 157: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 158: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 159: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 160: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 161: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 162: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -9082,290 +9093,291 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	131, // 25: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
 	18,  // 26: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
 	132, // 27: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
-	0,   // 28: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	133, // 29: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	112, // 30: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	129, // 31: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	25,  // 32: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 33: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	113, // 34: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	129, // 35: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	29,  // 36: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	30,  // 37: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	134, // 38: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	31,  // 39: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 40: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	29,  // 41: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	122, // 42: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	114, // 43: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	133, // 44: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	135, // 45: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	136, // 46: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	115, // 47: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	137, // 48: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	137, // 49: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	122, // 50: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
-	49,  // 51: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	52,  // 52: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 53: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
-	3,   // 54: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	122, // 55: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	116, // 56: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	122, // 57: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	51,  // 58: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	50,  // 59: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
-	122, // 60: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
-	138, // 61: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	4,   // 62: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	122, // 63: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 64: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	135, // 65: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	133, // 66: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	131, // 67: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	139, // 68: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	125, // 69: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	131, // 70: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	140, // 71: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	139, // 72: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	141, // 73: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
-	0,   // 74: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 75: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	142, // 76: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	117, // 77: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	122, // 78: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	118, // 79: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 80: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	133, // 81: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	143, // 82: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	144, // 83: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 84: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	145, // 85: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	146, // 86: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	119, // 87: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	147, // 88: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	147, // 89: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 90: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	148, // 91: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	147, // 92: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 93: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 94: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	146, // 95: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	144, // 96: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	120, // 97: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 98: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	149, // 99: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	125, // 100: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 101: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	122, // 102: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	129, // 103: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	131, // 104: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	143, // 105: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	149, // 106: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	150, // 107: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	125, // 108: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	91,  // 109: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	125, // 110: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	135, // 111: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	151, // 112: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	122, // 113: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	125, // 114: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	152, // 115: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	94,  // 116: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	153, // 117: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 118: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	154, // 119: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 120: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	155, // 121: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	125, // 122: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	156, // 123: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	157, // 124: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	7,   // 125: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	6,   // 126: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	8,   // 127: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	10,  // 128: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	6,   // 129: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	11,  // 130: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	12,  // 131: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	13,  // 132: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	13,  // 133: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	32,  // 134: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	32,  // 135: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	14,  // 136: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	6,   // 137: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	23,  // 138: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	26,  // 139: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	27,  // 140: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	34,  // 141: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	35,  // 142: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	6,   // 143: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	36,  // 144: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	37,  // 145: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	37,  // 146: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	39,  // 147: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	40,  // 148: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	15,  // 149: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	16,  // 150: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	19,  // 151: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	22,  // 152: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	41,  // 153: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	38,  // 154: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	6,   // 155: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	89,  // 156: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	92,  // 157: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	44,  // 158: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	6,   // 159: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	54,  // 160: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	56,  // 161: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	6,   // 162: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	56,  // 163: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
-	59,  // 164: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	60,  // 165: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	62,  // 166: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	6,   // 167: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	41,  // 168: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	42,  // 169: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	63,  // 170: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	17,  // 171: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	64,  // 172: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	39,  // 173: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	40,  // 174: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	53,  // 175: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	45,  // 176: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	46,  // 177: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	47,  // 178: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	103, // 179: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	158, // 180: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	6,   // 181: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	95,  // 182: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	101, // 183: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	102, // 184: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	97,  // 185: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	99,  // 186: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	99,  // 187: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	100, // 188: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	65,  // 189: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	6,   // 190: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	68,  // 191: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	70,  // 192: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	71,  // 193: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	66,  // 194: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	67,  // 195: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	41,  // 196: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	6,   // 197: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	72,  // 198: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	74,  // 199: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	6,   // 200: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	79,  // 201: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	81,  // 202: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	6,   // 203: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	75,  // 204: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	6,   // 205: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	76,  // 206: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	78,  // 207: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	6,   // 208: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	82,  // 209: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	159, // 210: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	82,  // 211: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	6,   // 212: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	84,  // 213: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	6,   // 214: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	86,  // 215: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	121, // 216: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	121, // 217: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	9,   // 218: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	121, // 219: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	5,   // 220: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	121, // 221: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	121, // 222: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	121, // 223: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	121, // 224: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	33,  // 225: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	33,  // 226: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	129, // 227: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	129, // 228: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	24,  // 229: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	129, // 230: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	28,  // 231: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	5,   // 232: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	129, // 233: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	129, // 234: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	129, // 235: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	129, // 236: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	129, // 237: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	129, // 238: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	129, // 239: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	129, // 240: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	18,  // 241: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	20,  // 242: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	129, // 243: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	129, // 244: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	129, // 245: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	43,  // 246: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	90,  // 247: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	93,  // 248: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	131, // 249: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	131, // 250: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	55,  // 251: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	57,  // 252: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	58,  // 253: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	5,   // 254: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
-	142, // 255: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	61,  // 256: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	131, // 257: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	131, // 258: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	131, // 259: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	131, // 260: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	5,   // 261: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	18,  // 262: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	131, // 263: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	131, // 264: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	131, // 265: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	131, // 266: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	131, // 267: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	131, // 268: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	48,  // 269: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	104, // 270: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	160, // 271: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	43,  // 272: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	96,  // 273: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	161, // 274: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	154, // 275: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	98,  // 276: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	131, // 277: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	129, // 278: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	155, // 279: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	143, // 280: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	143, // 281: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	69,  // 282: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	143, // 283: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	5,   // 284: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	143, // 285: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	143, // 286: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	143, // 287: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	145, // 288: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	73,  // 289: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	130, // 290: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	130, // 291: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	80,  // 292: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	130, // 293: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	5,   // 294: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	148, // 295: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	148, // 296: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	77,  // 297: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	148, // 298: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	5,   // 299: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	83,  // 300: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	83,  // 301: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	5,   // 302: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	149, // 303: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	85,  // 304: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	5,   // 305: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	87,  // 306: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	216, // [216:307] is the sub-list for method output_type
-	125, // [125:216] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	133, // 28: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
+	0,   // 29: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	134, // 30: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	112, // 31: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	129, // 32: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	25,  // 33: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 34: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	113, // 35: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	129, // 36: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	29,  // 37: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	30,  // 38: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	135, // 39: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	31,  // 40: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 41: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	29,  // 42: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	122, // 43: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	114, // 44: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	134, // 45: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	136, // 46: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	137, // 47: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	115, // 48: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	138, // 49: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	138, // 50: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	122, // 51: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	49,  // 52: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	52,  // 53: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 54: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
+	3,   // 55: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	122, // 56: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	116, // 57: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	122, // 58: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	51,  // 59: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	50,  // 60: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	122, // 61: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	139, // 62: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	4,   // 63: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	122, // 64: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 65: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	136, // 66: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	134, // 67: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	131, // 68: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	140, // 69: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	125, // 70: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	131, // 71: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	141, // 72: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	140, // 73: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	142, // 74: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
+	0,   // 75: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 76: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	143, // 77: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	117, // 78: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	122, // 79: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	118, // 80: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 81: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	134, // 82: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	144, // 83: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	145, // 84: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 85: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	146, // 86: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	147, // 87: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	119, // 88: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	148, // 89: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	148, // 90: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 91: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	149, // 92: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	148, // 93: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 94: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	130, // 95: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	147, // 96: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	145, // 97: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	120, // 98: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 99: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	150, // 100: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	125, // 101: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 102: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	122, // 103: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	129, // 104: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	131, // 105: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	144, // 106: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	150, // 107: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	151, // 108: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	125, // 109: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	91,  // 110: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	125, // 111: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	136, // 112: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	152, // 113: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	122, // 114: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	125, // 115: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	153, // 116: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	94,  // 117: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	154, // 118: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 119: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	155, // 120: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 121: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	156, // 122: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	125, // 123: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	157, // 124: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	158, // 125: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	7,   // 126: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	6,   // 127: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	8,   // 128: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	10,  // 129: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	6,   // 130: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	11,  // 131: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	12,  // 132: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	13,  // 133: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	13,  // 134: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	32,  // 135: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	32,  // 136: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	14,  // 137: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	6,   // 138: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	23,  // 139: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	26,  // 140: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	27,  // 141: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	34,  // 142: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	35,  // 143: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	6,   // 144: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	36,  // 145: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	37,  // 146: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	37,  // 147: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	39,  // 148: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	40,  // 149: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	15,  // 150: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	16,  // 151: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	19,  // 152: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	22,  // 153: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	41,  // 154: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	38,  // 155: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	6,   // 156: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	89,  // 157: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	92,  // 158: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	44,  // 159: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	6,   // 160: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	54,  // 161: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	56,  // 162: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	6,   // 163: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	56,  // 164: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
+	59,  // 165: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	60,  // 166: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	62,  // 167: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	6,   // 168: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	41,  // 169: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	42,  // 170: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	63,  // 171: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	17,  // 172: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	64,  // 173: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	39,  // 174: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	40,  // 175: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	53,  // 176: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	45,  // 177: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	46,  // 178: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	47,  // 179: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	103, // 180: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	159, // 181: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 182: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	95,  // 183: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	101, // 184: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	102, // 185: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	97,  // 186: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	99,  // 187: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	99,  // 188: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 189: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	65,  // 190: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 191: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	68,  // 192: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	70,  // 193: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	71,  // 194: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	66,  // 195: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	67,  // 196: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	41,  // 197: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 198: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	72,  // 199: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	74,  // 200: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 201: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	79,  // 202: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	81,  // 203: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 204: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	75,  // 205: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 206: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	76,  // 207: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	78,  // 208: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 209: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	82,  // 210: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	160, // 211: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	82,  // 212: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 213: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	84,  // 214: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 215: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	86,  // 216: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	121, // 217: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	121, // 218: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 219: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	121, // 220: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 221: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	121, // 222: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	121, // 223: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	121, // 224: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	121, // 225: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	33,  // 226: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	33,  // 227: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	129, // 228: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	129, // 229: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	24,  // 230: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	129, // 231: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	28,  // 232: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 233: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	129, // 234: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	129, // 235: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	129, // 236: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	129, // 237: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	129, // 238: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	129, // 239: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	129, // 240: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	129, // 241: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	18,  // 242: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	20,  // 243: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	129, // 244: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	129, // 245: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	129, // 246: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	43,  // 247: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	90,  // 248: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	93,  // 249: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	131, // 250: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	131, // 251: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	55,  // 252: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	57,  // 253: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	58,  // 254: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 255: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	143, // 256: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	61,  // 257: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	131, // 258: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	131, // 259: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	131, // 260: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	131, // 261: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 262: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 263: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	131, // 264: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	131, // 265: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	131, // 266: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	131, // 267: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	131, // 268: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	131, // 269: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	48,  // 270: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	104, // 271: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	161, // 272: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	43,  // 273: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	96,  // 274: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	162, // 275: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	155, // 276: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	98,  // 277: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	131, // 278: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	129, // 279: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	156, // 280: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	144, // 281: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	144, // 282: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	69,  // 283: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	144, // 284: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 285: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	144, // 286: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	144, // 287: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	144, // 288: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	146, // 289: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	73,  // 290: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	130, // 291: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	130, // 292: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	80,  // 293: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	130, // 294: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 295: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	149, // 296: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	149, // 297: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	77,  // 298: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	149, // 299: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 300: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	83,  // 301: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	83,  // 302: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 303: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	150, // 304: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	85,  // 305: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 306: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	87,  // 307: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	217, // [217:308] is the sub-list for method output_type
+	126, // [126:217] is the sub-list for method input_type
+	126, // [126:126] is the sub-list for extension type_name
+	126, // [126:126] is the sub-list for extension extendee
+	0,   // [0:126] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }

@@ -145,7 +145,8 @@ type Ways struct {
 	Exports []*ForeignExport       `protobuf:"bytes,1,rep,name=exports,proto3" json:"exports,omitempty"`
 	Binds   []*BindMount           `protobuf:"bytes,2,rep,name=binds,proto3" json:"binds,omitempty"`
 	// The files with exports that the agent could not read.
-	UnreadFiles []string `protobuf:"bytes,3,rep,name=unread_files,json=unreadFiles,proto3" json:"unread_files,omitempty"`
+	UnreadFiles []string      `protobuf:"bytes,3,rep,name=unread_files,json=unreadFiles,proto3" json:"unread_files,omitempty"`
+	EarlyMounts []*EarlyMount `protobuf:"bytes,11,rep,name=early_mounts,json=earlyMounts,proto3" json:"early_mounts,omitempty"`
 	// The datasets that become replicas, parents first.
 	Members []string `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
 	// The datasets of the tree that do so once their sharenfs and sharesmb are off.
@@ -210,6 +211,13 @@ func (x *Ways) GetBinds() []*BindMount {
 func (x *Ways) GetUnreadFiles() []string {
 	if x != nil {
 		return x.UnreadFiles
+	}
+	return nil
+}
+
+func (x *Ways) GetEarlyMounts() []*EarlyMount {
+	if x != nil {
+		return x.EarlyMounts
 	}
 	return nil
 }
@@ -500,8 +508,8 @@ type BindMount struct {
 	Path string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	// The mounted directory, as a path below the dataset's mountpoint.
 	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
-	// For an adoption: its line in /etc/fstab, if that needs nofail. The source does not exist before tarn mounts it.
-	FstabLine int32 `protobuf:"varint,4,opt,name=fstab_line,json=fstabLine,proto3" json:"fstab_line,omitempty"`
+	// The options that a line in /etc/fstab needs to make it: bind or rbind, and its restrictions, such as ro.
+	Options string `protobuf:"bytes,4,opt,name=options,proto3" json:"options,omitempty"`
 	// Why tarn could not mount it again.
 	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -559,11 +567,11 @@ func (x *BindMount) GetSource() string {
 	return ""
 }
 
-func (x *BindMount) GetFstabLine() int32 {
+func (x *BindMount) GetOptions() string {
 	if x != nil {
-		return x.FstabLine
+		return x.Options
 	}
-	return 0
+	return ""
 }
 
 func (x *BindMount) GetError() string {
@@ -571,6 +579,87 @@ func (x *BindMount) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+// EarlyMount is a line of /etc/fstab that needs a directory of a dataset. A boot reads it before tarn mounts the dataset.
+type EarlyMount struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// Lines count from 1.
+	Line int32 `protobuf:"varint,2,opt,name=line,proto3" json:"line,omitempty"`
+	// The directory in the dataset: the line's source, or its mountpoint.
+	Path string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	// The line lacks the option nofail.
+	StopsBoot bool `protobuf:"varint,4,opt,name=stops_boot,json=stopsBoot,proto3" json:"stops_boot,omitempty"`
+	// It mounts another file system there. tarn makes only the bind mounts of its own datasets.
+	Foreign       bool `protobuf:"varint,5,opt,name=foreign,proto3" json:"foreign,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlyMount) Reset() {
+	*x = EarlyMount{}
+	mi := &file_tarn_v1_ways_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlyMount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlyMount) ProtoMessage() {}
+
+func (x *EarlyMount) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_ways_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlyMount.ProtoReflect.Descriptor instead.
+func (*EarlyMount) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EarlyMount) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *EarlyMount) GetLine() int32 {
+	if x != nil {
+		return x.Line
+	}
+	return 0
+}
+
+func (x *EarlyMount) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *EarlyMount) GetStopsBoot() bool {
+	if x != nil {
+		return x.StopsBoot
+	}
+	return false
+}
+
+func (x *EarlyMount) GetForeign() bool {
+	if x != nil {
+		return x.Foreign
+	}
+	return false
 }
 
 // ClientAccess names the NFS clients of the datasets of a new share.
@@ -593,7 +682,7 @@ type ClientAccess struct {
 
 func (x *ClientAccess) Reset() {
 	*x = ClientAccess{}
-	mi := &file_tarn_v1_ways_proto_msgTypes[4]
+	mi := &file_tarn_v1_ways_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -605,7 +694,7 @@ func (x *ClientAccess) String() string {
 func (*ClientAccess) ProtoMessage() {}
 
 func (x *ClientAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_ways_proto_msgTypes[4]
+	mi := &file_tarn_v1_ways_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -618,7 +707,7 @@ func (x *ClientAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientAccess.ProtoReflect.Descriptor instead.
 func (*ClientAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ClientAccess) GetDataset() string {
@@ -693,7 +782,7 @@ type AccessPlan struct {
 
 func (x *AccessPlan) Reset() {
 	*x = AccessPlan{}
-	mi := &file_tarn_v1_ways_proto_msgTypes[5]
+	mi := &file_tarn_v1_ways_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +794,7 @@ func (x *AccessPlan) String() string {
 func (*AccessPlan) ProtoMessage() {}
 
 func (x *AccessPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_ways_proto_msgTypes[5]
+	mi := &file_tarn_v1_ways_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +807,7 @@ func (x *AccessPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessPlan.ProtoReflect.Descriptor instead.
 func (*AccessPlan) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AccessPlan) GetChanges() []*AccessChange {
@@ -782,7 +871,7 @@ type AccessChange struct {
 
 func (x *AccessChange) Reset() {
 	*x = AccessChange{}
-	mi := &file_tarn_v1_ways_proto_msgTypes[6]
+	mi := &file_tarn_v1_ways_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +883,7 @@ func (x *AccessChange) String() string {
 func (*AccessChange) ProtoMessage() {}
 
 func (x *AccessChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_ways_proto_msgTypes[6]
+	mi := &file_tarn_v1_ways_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +896,7 @@ func (x *AccessChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessChange.ProtoReflect.Descriptor instead.
 func (*AccessChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AccessChange) GetDatasets() []string {
@@ -842,7 +931,7 @@ type ReplicaWays struct {
 
 func (x *ReplicaWays) Reset() {
 	*x = ReplicaWays{}
-	mi := &file_tarn_v1_ways_proto_msgTypes[7]
+	mi := &file_tarn_v1_ways_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +943,7 @@ func (x *ReplicaWays) String() string {
 func (*ReplicaWays) ProtoMessage() {}
 
 func (x *ReplicaWays) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_ways_proto_msgTypes[7]
+	mi := &file_tarn_v1_ways_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +956,7 @@ func (x *ReplicaWays) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaWays.ProtoReflect.Descriptor instead.
 func (*ReplicaWays) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_ways_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReplicaWays) GetReplicaId() string {
@@ -888,11 +977,12 @@ var File_tarn_v1_ways_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\n" +
-	"\x12tarn/v1/ways.proto\x12\atarn.v1\"\xf3\x02\n" +
+	"\x12tarn/v1/ways.proto\x12\atarn.v1\"\xab\x03\n" +
 	"\x04Ways\x120\n" +
 	"\aexports\x18\x01 \x03(\v2\x16.tarn.v1.ForeignExportR\aexports\x12(\n" +
 	"\x05binds\x18\x02 \x03(\v2\x12.tarn.v1.BindMountR\x05binds\x12!\n" +
-	"\funread_files\x18\x03 \x03(\tR\vunreadFiles\x12\x18\n" +
+	"\funread_files\x18\x03 \x03(\tR\vunreadFiles\x126\n" +
+	"\fearly_mounts\x18\v \x03(\v2\x13.tarn.v1.EarlyMountR\vearlyMounts\x12\x18\n" +
 	"\amembers\x18\x04 \x03(\tR\amembers\x12\x18\n" +
 	"\awaiting\x18\x05 \x03(\tR\awaiting\x12\x1e\n" +
 	"\n" +
@@ -923,14 +1013,21 @@ const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\aanonuid\x18\x04 \x01(\rR\aanonuid\x12\x18\n" +
 	"\aanongid\x18\x05 \x01(\rR\aanongid\x12\x19\n" +
 	"\bany_port\x18\x06 \x01(\bR\aanyPort\x12 \n" +
-	"\vunsupported\x18\a \x01(\tR\vunsupported\"\x86\x01\n" +
+	"\vunsupported\x18\a \x01(\tR\vunsupported\"\x81\x01\n" +
 	"\tBindMount\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
-	"\x06source\x18\x03 \x01(\tR\x06source\x12\x1d\n" +
+	"\x06source\x18\x03 \x01(\tR\x06source\x12\x18\n" +
+	"\aoptions\x18\x04 \x01(\tR\aoptions\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\"\x87\x01\n" +
 	"\n" +
-	"fstab_line\x18\x04 \x01(\x05R\tfstabLine\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"\xc4\x01\n" +
+	"EarlyMount\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
+	"\x04line\x18\x02 \x01(\x05R\x04line\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\x12\x1d\n" +
+	"\n" +
+	"stops_boot\x18\x04 \x01(\bR\tstopsBoot\x12\x18\n" +
+	"\aforeign\x18\x05 \x01(\bR\aforeign\"\xc4\x01\n" +
 	"\fClientAccess\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05allow\x18\x02 \x03(\tR\x05allow\x12\x19\n" +
@@ -983,7 +1080,7 @@ func file_tarn_v1_ways_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_ways_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_tarn_v1_ways_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_tarn_v1_ways_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_tarn_v1_ways_proto_goTypes = []any{
 	(ExportOrigin)(0),     // 0: tarn.v1.ExportOrigin
 	(ExportReach)(0),      // 1: tarn.v1.ExportReach
@@ -991,32 +1088,34 @@ var file_tarn_v1_ways_proto_goTypes = []any{
 	(*ForeignExport)(nil), // 3: tarn.v1.ForeignExport
 	(*ClientGrant)(nil),   // 4: tarn.v1.ClientGrant
 	(*BindMount)(nil),     // 5: tarn.v1.BindMount
-	(*ClientAccess)(nil),  // 6: tarn.v1.ClientAccess
-	(*AccessPlan)(nil),    // 7: tarn.v1.AccessPlan
-	(*AccessChange)(nil),  // 8: tarn.v1.AccessChange
-	(*ReplicaWays)(nil),   // 9: tarn.v1.ReplicaWays
+	(*EarlyMount)(nil),    // 6: tarn.v1.EarlyMount
+	(*ClientAccess)(nil),  // 7: tarn.v1.ClientAccess
+	(*AccessPlan)(nil),    // 8: tarn.v1.AccessPlan
+	(*AccessChange)(nil),  // 9: tarn.v1.AccessChange
+	(*ReplicaWays)(nil),   // 10: tarn.v1.ReplicaWays
 }
 var file_tarn_v1_ways_proto_depIdxs = []int32{
 	3,  // 0: tarn.v1.Ways.exports:type_name -> tarn.v1.ForeignExport
 	5,  // 1: tarn.v1.Ways.binds:type_name -> tarn.v1.BindMount
-	3,  // 2: tarn.v1.Ways.nfs4_root:type_name -> tarn.v1.ForeignExport
-	0,  // 3: tarn.v1.ForeignExport.origin:type_name -> tarn.v1.ExportOrigin
-	1,  // 4: tarn.v1.ForeignExport.reach:type_name -> tarn.v1.ExportReach
-	4,  // 5: tarn.v1.ForeignExport.grant:type_name -> tarn.v1.ClientGrant
-	8,  // 6: tarn.v1.AccessPlan.changes:type_name -> tarn.v1.AccessChange
-	4,  // 7: tarn.v1.AccessPlan.later:type_name -> tarn.v1.ClientGrant
-	6,  // 8: tarn.v1.AccessPlan.keep:type_name -> tarn.v1.ClientAccess
-	3,  // 9: tarn.v1.AccessPlan.to_remove:type_name -> tarn.v1.ForeignExport
-	3,  // 10: tarn.v1.AccessPlan.staying:type_name -> tarn.v1.ForeignExport
-	3,  // 11: tarn.v1.AccessPlan.ending:type_name -> tarn.v1.ForeignExport
-	4,  // 12: tarn.v1.AccessChange.before:type_name -> tarn.v1.ClientGrant
-	4,  // 13: tarn.v1.AccessChange.after:type_name -> tarn.v1.ClientGrant
-	2,  // 14: tarn.v1.ReplicaWays.ways:type_name -> tarn.v1.Ways
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	6,  // 2: tarn.v1.Ways.early_mounts:type_name -> tarn.v1.EarlyMount
+	3,  // 3: tarn.v1.Ways.nfs4_root:type_name -> tarn.v1.ForeignExport
+	0,  // 4: tarn.v1.ForeignExport.origin:type_name -> tarn.v1.ExportOrigin
+	1,  // 5: tarn.v1.ForeignExport.reach:type_name -> tarn.v1.ExportReach
+	4,  // 6: tarn.v1.ForeignExport.grant:type_name -> tarn.v1.ClientGrant
+	9,  // 7: tarn.v1.AccessPlan.changes:type_name -> tarn.v1.AccessChange
+	4,  // 8: tarn.v1.AccessPlan.later:type_name -> tarn.v1.ClientGrant
+	7,  // 9: tarn.v1.AccessPlan.keep:type_name -> tarn.v1.ClientAccess
+	3,  // 10: tarn.v1.AccessPlan.to_remove:type_name -> tarn.v1.ForeignExport
+	3,  // 11: tarn.v1.AccessPlan.staying:type_name -> tarn.v1.ForeignExport
+	3,  // 12: tarn.v1.AccessPlan.ending:type_name -> tarn.v1.ForeignExport
+	4,  // 13: tarn.v1.AccessChange.before:type_name -> tarn.v1.ClientGrant
+	4,  // 14: tarn.v1.AccessChange.after:type_name -> tarn.v1.ClientGrant
+	2,  // 15: tarn.v1.ReplicaWays.ways:type_name -> tarn.v1.Ways
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_ways_proto_init() }
@@ -1030,7 +1129,7 @@ func file_tarn_v1_ways_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_ways_proto_rawDesc), len(file_tarn_v1_ways_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
