@@ -44,9 +44,9 @@ type Closing struct {
 	Error string
 }
 
-// Closer keeps the replicas of a pool closed that the host may not write, whoever mounts them. It goes by the marks of
-// the datasets, so it needs no assignment and no leader. It leaves backups alone. It runs commands only when the pool
-// appears, and for a writable mount that it does not know.
+// Closer keeps the replicas of a pool closed that the host may not write, also when another program mounts them. It goes
+// by the marks of the datasets, so it needs no assignment and no leader. It leaves backups alone. It runs commands only
+// when the pool appears, and for a writable mount that it does not know.
 type Closer struct {
 	Storage Fencer
 	Pool    *inventory.Pool
