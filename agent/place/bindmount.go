@@ -57,6 +57,12 @@ func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
 func (m replicaMounts) isMounted() bool { return m.own.ID != "" }
 func (m replicaMounts) writable() bool  { return m.isMounted() && !mounts.IsReadOnly(m.own.Options) }
 
+// isVisibleAt reports whether a directory shows the mounted dataset, and not a later mount.
+func (m replicaMounts) isVisibleAt(table mounts.Table, dir string) bool {
+	there, _ := table.At(dir)
+	return m.isMounted() && there.Device == m.own.Device
+}
+
 func (m replicaMounts) has(dir string) bool {
 	return slices.ContainsFunc(m.others, func(mount mounts.Mount) bool { return mount.Dir == dir })
 }
@@ -143,33 +149,46 @@ func (b Bind) clone(own mounts.Mount) (int, error) {
 	if err := unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH, &attr); err != nil {
 		return -1, errors.Join(os.NewSyscallError("mount_setattr", err), unix.Close(clone))
 	}
-	b.limitInner(clone, "", unix.AT_EMPTY_PATH)
+	if b.has(mounts.AllReadOnly) {
+		_ = unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) // confine tries again
+	}
 	return clone, nil
 }
 
-// limitInner makes the mounts inside a bind mount read-only, if its options say so. Its other arguments are those of
-// mount_setattr(2).
-func (b Bind) limitInner(dirfd int, name string, flags uint) {
-	if b.has(mounts.AllReadOnly) { // while a file is open for writing, a later call does it
-		_ = unix.MountSetattr(dirfd, name, flags|unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+// showsMember reports whether a mount in the bind mount is a copy of one below its source.
+func (b Bind) showsMember(table mounts.Table, inner mounts.Mount) bool {
+	below, inside := strings.CutPrefix(inner.Dir, b.Dir+"/")
+	if !inside {
+		return false
+	}
+	own, _ := table.At(path.Join(b.Source(), below))
+	return own.Device == inner.Device
+}
+
+// confine makes the members read-only that have appeared in a bind mount with their own flags, if its options say so.
+func (b Bind) confine(table mounts.Table) {
+	if !b.has(mounts.AllReadOnly) {
+		return
+	}
+	for _, inner := range table {
+		if !mounts.IsReadOnly(inner.Options) && b.showsMember(table, inner) { // while a file is open for writing, a later call does it
+			_ = unix.MountSetattr(unix.AT_FDCWD, inner.Dir, unix.AT_SYMLINK_NOFOLLOW, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+		}
 	}
 }
 
-// confine undoes the effects of propagation on a bind mount that is there. A member appears in it with its own flags. And
-// after a boot it is itself a propagated copy, which gets members that a plain bind mount does not show.
-func (b Bind) confine(table mounts.Table, there mounts.Mount, due bool) {
-	inside := table.Inside(there)
-	if slices.ContainsFunc(table, func(m mounts.Mount) bool { return within(m.Dir, b.Dir) && !mounts.IsReadOnly(m.Options) }) {
-		b.limitInner(unix.AT_FDCWD, b.Dir, unix.AT_SYMLINK_NOFOLLOW)
-	}
-	if !due || b.isRecursive() || table.ParentOf(there).Dir != b.Dir {
+// dropMembers is for a plain bind mount after a boot. systemd has bound the empty directory, so the mounts of the whole
+// tree propagate to that. It leaves the recorded bind mounts.
+func (b Bind) dropMembers(table mounts.Table, recorded map[string]Bind) {
+	there, _ := table.At(b.Dir)
+	if b.isRecursive() || table.ParentOf(there).Dir != b.Dir {
 		return
 	}
 	if unix.MountSetattr(unix.AT_FDCWD, b.Dir, unix.AT_SYMLINK_NOFOLLOW|unix.AT_RECURSIVE, &unix.MountAttr{Propagation: unix.MS_PRIVATE}) != nil {
 		return // an unmount would propagate to the members
 	}
-	for _, inner := range inside {
-		if own, _ := table.At(path.Join(b.Source(), strings.TrimPrefix(inner.Dir, b.Dir))); own.Device == inner.Device {
+	for _, inner := range table.Inside(there) {
+		if _, wanted := recorded[inner.Dir]; !wanted && b.showsMember(table, inner) {
 			_ = unix.Unmount(inner.Dir, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH) // it may have gone
 		}
 	}
@@ -178,13 +197,10 @@ func (b Bind) confine(table mounts.Table, there mounts.Mount, due bool) {
 // adjust makes a bind mount that is there as writable as its options say, if that is due or it is Lowered. It returns the
 // new value of Lowered. A mount that propagation has made has the flags of the dataset's.
 func (b Bind) adjust(table mounts.Table, own mounts.Mount, due bool) (lowered bool) {
-	there, _ := table.At(b.Dir)
-	if there.Device == own.Device {
-		b.confine(table, there, due)
-	}
 	if mounts.IsReadOnly(own.Options) {
 		return b.Lowered || b.InFstab
 	}
+	there, _ := table.At(b.Dir)
 	attr := unix.MountAttr{Attr_set: restrictions(b.Options) &^ restrictions(there.Options)}
 	if mounts.IsReadOnly(there.Options) && !mounts.IsReadOnly(b.Options) {
 		attr.Attr_clr = unix.MOUNT_ATTR_RDONLY

@@ -119,6 +119,9 @@ func (t *tending) mounts(replica string) bool { return t.event == Rebind && t.re
 func (t *tending) tend(b Bind) {
 	m := t.mounted[b.Replica]
 	holder, held := t.holderOf(b.Dir)
+	if holder != "" && b.Away && !b.InReplica {
+		unsealBind(b.Dir) // the dataset around it has become a replica
+	}
 	if b.InReplica = holder != "" || b.InReplica && b.Away; m.home != "" {
 		b.Dataset, b.Home = m.dataset, m.home
 	}
@@ -131,7 +134,7 @@ func (t *tending) tend(b Bind) {
 	case t.leaves(b.Replica) || !m.isMounted() || holder != "" && (t.leaves(holder) || !held):
 		t.markAway(b)
 	case here:
-		t.markBack(b, b.adjust(t.table, m.own, b.Away || t.mounts(b.Replica)))
+		t.keep(b, m)
 	case b.Away || t.mounts(b.Replica) || t.mounts(holder):
 		t.restore(b, m, b.InReplica && holder == "")
 	case t.binds.missing[b.Dir].IsZero():
@@ -139,6 +142,15 @@ func (t *tending) tend(b Bind) {
 	case time.Since(t.binds.missing[b.Dir]) >= forgetAfter:
 		t.forget(b)
 	}
+}
+
+// keep corrects a bind mount that is there.
+func (t *tending) keep(b Bind, m replicaMounts) {
+	due := b.Away || t.mounts(b.Replica)
+	if b.confine(t.table); due && m.isVisibleAt(t.table, b.Dir) {
+		b.dropMembers(t.table, t.all)
+	}
+	t.markBack(b, b.adjust(t.table, m.own, due))
 }
 
 func (t *tending) leaves(replica string) bool {
@@ -216,7 +228,7 @@ func (t *tending) holderOf(dir string) (replica string, mounted bool) {
 // unmountHeld unmounts the bind mounts that lie in the event's replica, and would keep that from being unmounted.
 func (t *tending) unmountHeld() {
 	for _, b := range slices.Backward(sortedBinds(t.all)) {
-		if holder, _ := t.holderOf(b.Dir); holder == t.replica && t.mounted[b.Replica].has(b.Dir) {
+		if holder, _ := t.holderOf(b.Dir); holder == t.replica && t.mounted[b.Replica].isVisibleAt(t.table, b.Dir) {
 			_ = unix.Unmount(b.Dir, unix.UMOUNT_NOFOLLOW) // the unmount of the dataset reports a failure
 			t.reread()
 		}

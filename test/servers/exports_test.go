@@ -112,9 +112,10 @@ func TestExports(t *testing.T) {
 		s.sh(s2, "mkdir -p /export/media; echo '"+regexp.MustCompile(`/tank/srv/media /export/media none \S+`).FindString(plan)+"' >>/etc/fstab; mount /export/media")
 		s.hasAccess(s2, onCopy)
 		s.sh(s1, "! touch /export/media/lost")
+		s.sh(s2, "test -e /export/media/name")
 		s.until(s1, "tarn check && tarn promote srv --to s1 --yes")
 		s.until(s1, "test -e /export/media/name && touch /export/media/pub/local")
-		s.until(s2, "test -e /export/media/name && ! touch /export/media/pub/stray")
+		s.sh(s2, "test ! -e /export/media/name; ! touch /export/media/lost")
 		s.hasAccess(s1, after)
 	})
 	s.step("leaving", func() {
