@@ -102,8 +102,7 @@ var (
 // mount makes the bind mount from own, the mount of its dataset. It follows no symbolic link, since clients may have
 // planted one.
 func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
-	// At a boot, systemd binds the empty directory below the dataset's mountpoint.
-	if there, taken := table.At(b.Dir); taken && (there.Root == "/" || !strings.HasSuffix(b.Source(), there.Root)) {
+	if there, taken := table.At(b.Dir); taken && !b.isStandIn(there) {
 		return errDirReused
 	}
 	target, err := openPath(b.Dir)
@@ -122,6 +121,19 @@ func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
 	}
 	defer unix.Close(clone)
 	return os.NewSyscallError("move_mount", unix.MoveMount(clone, "", target, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH))
+}
+
+// isStandIn reports whether a mount is the one that systemd makes at a boot: of the empty directory at the source's path.
+func (b Bind) isStandIn(there mounts.Mount) bool {
+	return there.ID != "" && there.Root != "/" && strings.HasSuffix(b.Source(), there.Root)
+}
+
+// closeStandIn makes a stand-in read-only. If the pool came after it, it shows the system's disk, which has no seal.
+func (b Bind) closeStandIn(table mounts.Table) {
+	if there, _ := table.At(b.Dir); b.InFstab && b.isStandIn(there) && there.Source != b.Dataset && !mounts.IsReadOnly(there.Options) {
+		// While a file is open for writing, a later call does it.
+		_ = unix.MountSetattr(unix.AT_FDCWD, b.Dir, unix.AT_SYMLINK_NOFOLLOW, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	}
 }
 
 // clone returns the bind mount with its options, before it is attached.

@@ -251,6 +251,8 @@ func TestPlainBindMountOfABootShowsNoMember(t *testing.T) {
 	must(t, unix.Mount("", path.Dir(r.home), "", unix.MS_SHARED, ""), os.MkdirAll(r.home, 0o755))
 	dir := r.bind("", "export")
 	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,ro\n"), 0o600))
+	r.tend(Routine)
+	r.expect(dir, "sealed") // although the directory of this pool cannot be made immutable
 	must(t, r.engine.Mount(t.Context(), r.dataset), r.engine.Mount(t.Context(), early.dataset))
 	if !early.shows(dir + "/early") {
 		t.Fatal("the mounts have not propagated")

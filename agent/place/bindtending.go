@@ -183,6 +183,7 @@ func (t *tending) markAway(b Bind) {
 			t.cfg.Unsealed(b.Dir, err)
 		}
 	}
+	b.closeStandIn(t.table)
 	b.Away, b.Error = true, ""
 	t.all[b.Dir] = b
 	delete(t.binds.missing, b.Dir)

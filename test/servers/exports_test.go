@@ -85,7 +85,10 @@ func TestExports(t *testing.T) {
 		s.sh(s1, "for dir in /mnt/docs /mnt/view /tank/srv/vm/docs; do umount $dir; rmdir $dir; done")
 	})
 	s.step("reboot", func() {
+		s.sh(s1, `mkdir /mnt/tree; printf '/tank/srv%s /mnt/tree%s none bind,nofail,x-systemd.requires=zfs-mount.service\n' '' '' /vm /vm >>/etc/fstab`)
 		s.do("reboot", string(s1))
+		s.until(s1, "touch /mnt/tree/vm/pub/local && test -e /mnt/tree/vm/name && test -e /tank/srv/private/name && test ! -e /mnt/tree/private/name")
+		s.sh(s1, "sed -i /mnt.tree/d /etc/fstab; umount /mnt/tree/vm /mnt/tree; test -e /tank/srv/vm/name")
 		s.until(s1, "tarn check && test -e /export/media/name && touch /export/media/pub/local")
 		s.sh(client, writeHeld)
 		s.hasAccess(s1, after)

@@ -103,8 +103,12 @@ func (s switchover) consequences() (lines []string) {
 }
 
 func missingBindText(b *tarnv1.BindMount, host string) string {
-	return fmt.Sprintf("the bind mount %s is missing on %s; if programs there need it, make that mountpoint, and add to /etc/fstab: %s %s none %s,nofail",
-		b.GetPath(), host, fstabWord(b.GetSource()), fstabWord(b.GetPath()), cmp.Or(b.GetOptions(), "bind"))
+	options := cmp.Or(b.GetOptions(), "bind")
+	if !slices.Contains(strings.Split(options, ","), "nofail") {
+		options += ",nofail"
+	}
+	return fmt.Sprintf("the bind mount %s is missing on %s; if programs there need it, make that mountpoint, and add to /etc/fstab: %s %s none %s",
+		b.GetPath(), host, fstabWord(b.GetSource()), fstabWord(b.GetPath()), options)
 }
 
 func fstabWord(path string) string { return strings.ReplaceAll(path, " ", `\040`) }
