@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"path"
 	"slices"
 	"strings"
@@ -47,13 +48,21 @@ func eachMember[T any](ctx context.Context, v *raftfsm.View, group *tarnv1.Share
 	for i, m := range members {
 		asking.Go(func() (err error) {
 			if all[i], err = ask(ctx, m); err != nil {
-				return gate.Refused(cause.NoSuchState, "at", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
+				return refuseForMember(m, err)
 			}
 			return nil
 		})
 	}
 	err := asking.Wait()
 	return slices.DeleteFunc(all, func(one *T) bool { return one == nil }), err
+}
+
+// refuseForMember returns a member's error as that of its group. A refusal that passes by itself keeps its kind.
+func refuseForMember(m *tarnv1.Share, err error) error {
+	if no, ok := errors.AsType[*raftfsm.Error](err); ok && (no.Reason == cause.Busy || no.Code == raftfsm.Aborted) {
+		return err
+	}
+	return gate.Refused(cause.NoSuchState, "at", "member %s: %s", problem.QuotedName(m), violationsOf(err)[0].GetRule())
 }
 
 // joinedLater reports whether h is the history of a member that has no state at the time because it was none yet.
@@ -109,7 +118,7 @@ func (c *core) cloneGroup(ctx context.Context, v *raftfsm.View, req *tarnv1.Crea
 		}
 		return c.memberOrigin(ctx, m, v.Beside(m, all[i]), req)
 	})
-	return err
+	return cmp.Or(err, checkSameEpoch(c.State.View(), append(v.MembersOf(group), group)...))
 }
 
 // encryptedParts returns a function that reports whether a member is encrypted, or below one that is. A clone leaves
@@ -125,7 +134,7 @@ func encryptedParts(v *raftfsm.View, group *tarnv1.Share) func(*tarnv1.Share) bo
 
 // memberOrigin returns the state at a time of a member's replica r, which may be nil, or nil if it was no member then.
 func (c *core) memberOrigin(ctx context.Context, m *tarnv1.Share, r *tarnv1.Replica, when gate.When) (*tarnv1.ShareOrigin, error) {
-	h, err := c.askHistory(ctx, m.GetId(), when, nil, false)
+	h, err := c.finder(ctx, m.GetId(), when)()
 	if err != nil {
 		return nil, err
 	}

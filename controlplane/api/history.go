@@ -32,6 +32,8 @@ type history struct {
 	at *timestamppb.Timestamp
 	// consistent means that they were asked only for the states of `tarn mark`.
 	consistent bool
+	// reverting means that a revert of the share, or of a dataset above it, ran when they were asked.
+	reverting bool
 }
 
 // allStates asks for a whole history.
@@ -42,6 +44,8 @@ type replicaStates struct {
 	answer *tarnv1.HistoryAnswer
 	// failure says why there is no answer.
 	failure string
+	// unreverted means that the replica had yet to follow the share's last revert.
+	unreverted bool
 }
 
 // activeFirst returns the replicas of a share, with the active one first.
@@ -71,12 +75,13 @@ func (c *core) askHistory(ctx context.Context, shareID string, when gate.When, w
 	if refusal := v.CheckMethod("GetShareHistory", "id", h.share); refusal != nil {
 		return nil, refusal
 	}
+	h.reverting = isReverting(v, h.share)
 	if at != nil && h.share.GetTree().GetContainer() { // its empty dataset is the same at any time
 		h.at, h.consistent = timestamppb.New(time.Now().Add(clockSlack)), false
 	}
 	for _, r := range activeFirst(v, h.share) {
 		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) && (offsite || !raftfsm.IsOffsite(r)) {
-			h.replicas = append(h.replicas, replicaStates{Replica: r})
+			h.replicas = append(h.replicas, replicaStates{Replica: r, unreverted: c.isUnreverted(h.share, r)})
 		}
 	}
 	var asking sync.WaitGroup
@@ -132,7 +137,9 @@ func byTakenAt(a, b *tarnv1.HistoryState) int {
 
 // only returns the history restricted to the replicas that keep accepts.
 func (h *history) only(keep func(replicaStates) bool) *history {
-	return &history{h.share, slices.DeleteFunc(slices.Clone(h.replicas), func(r replicaStates) bool { return !keep(r) }), h.at, h.consistent}
+	part := *h
+	part.replicas = slices.DeleteFunc(slices.Clone(h.replicas), func(r replicaStates) bool { return !keep(r) })
+	return &part
 }
 
 // newest returns the newest state at or before the time that was asked for. Among states of one second

@@ -2,14 +2,10 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
-	"sync"
-	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
@@ -21,29 +17,6 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
-
-// finder returns a share's history as reported by its hosts. It queries them on the first call only,
-// when a command is first built. So a retried request, whose outcome is stored, does not need the
-// hosts.
-type finder func() (*history, error)
-
-// finderPatience is how long a finder waits for a slow host.
-const finderPatience = 30 * time.Second
-
-func (c *core) finder(ctx context.Context, shareID string, when gate.When) finder {
-	return sync.OnceValues(func() (*history, error) {
-		return c.askHistory(ctx, shareID, when, durationpb.New(finderPatience), false)
-	})
-}
-
-func (find finder) state() (*history, *tarnv1.HistoryState, error) {
-	h, err := find()
-	if err != nil {
-		return nil, nil, err
-	}
-	state, err := h.newest()
-	return h, state, err
-}
 
 // readAdvice returns a sentence that says how to get at the files of a state without changing the
 // share.
