@@ -39,6 +39,8 @@ func (c *containerCheck) beforeStop(ctx context.Context, v *raftfsm.View, r *tar
 		c.asked, c.unbound = true, answer.GetContainers().GetUnbound()
 	}
 	switch {
+	case ctx.Err() != nil: // the caller has given up
+		return ctx.Err()
 	case len(c.unbound) == 0:
 		return nil
 	case !gate.From(ctx).IsOperator():

@@ -199,6 +199,7 @@ type divergentPurge struct {
 	maxWaitFlags
 	waitFlags
 	Reason string `required:"" help:"Reason for destroying the data. It is recorded with the request."`
+	Revert uint64 `help:"With a share or group: only the copies of the revert that began this epoch." placeholder:"EPOCH"`
 	Yes    bool   `help:"Do not ask for confirmation."`
 }
 
@@ -211,6 +212,9 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 	guid, hostID, err := c.resolve(ctx, a)
 	if err != nil {
 		return err
+	}
+	if c.Revert != 0 {
+		return usage("--revert needs a share or group, not a GUID").next("`tarn share list` shows their names and ids")
 	}
 	d, err := api.Replicas.GetDivergentCopy(ctx, &tarnv1.GetDivergentCopyRequest{Guid: guid, HostId: hostID, MaxWait: c.wait()})
 	if connect.CodeOf(err) == connect.CodeDeadlineExceeded && c.Yes {
@@ -243,8 +247,15 @@ func (c *divergentPurge) purgeAll(ctx context.Context, a *app, s *tarnv1.Share) 
 	if err = cmp.Or(err, unknown); err != nil {
 		return err
 	}
+	none := "no divergent copy"
+	if c.Revert != 0 {
+		none += " of that revert"
+		if all, err = a.copiesOfRevert(ctx, s, c.Revert, all); err != nil {
+			return err
+		}
+	}
 	if len(all) == 0 {
-		fmt.Fprintf(a.stderr, "%s has no divergent copy\n", c.Copy)
+		fmt.Fprintf(a.stderr, "%s has %s\n", c.Copy, none)
 		return nil
 	}
 	if err := c.confirmAll(ctx, a, all); err != nil {

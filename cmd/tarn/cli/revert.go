@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -49,9 +50,25 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	if s, err = a.requestRevert(ctx, req); err != nil {
+	return c.revert(ctx, a, req)
+}
+
+// revert sends the request, and reports its outcome. --timeout also covers the request, which waits for hosts.
+func (c *shareRevert) revert(ctx context.Context, a *app, req *tarnv1.RevertShareRequest) error {
+	begun, asking := time.Now(), ctx
+	if c.Wait {
+		var cancel context.CancelFunc
+		asking, cancel = context.WithTimeout(ctx, c.Timeout)
+		defer cancel()
+	}
+	s, err := a.requestRevert(asking, req)
+	if err != nil && c.Wait && time.Since(begun) >= c.Timeout {
+		return fail(exitUnavailable, "share %s: no answer after %s, so the revert may not have begun", c.Share, c.Timeout).
+			next("`tarn share show %s` says whether it has, and whether its hosts are up", req.GetId())
+	} else if err != nil {
 		return err
 	}
+	c.Timeout -= time.Since(begun).Truncate(time.Second)
 	if lineage := s.GetFencing().GetLineage(); s.GetTree() != nil {
 		if err := a.reportMemberStates(ctx, s, func(m *tarnv1.Share) (*timestamppb.Timestamp, bool) { return revertedTo(m, s) }); err != nil {
 			return err
@@ -59,7 +76,8 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	} else if len(lineage) > 0 {
 		a.reportChosenState(c.At, lineage[len(lineage)-1].GetBaseTakenAt())
 	}
-	fmt.Fprintf(a.stderr, "the newer data are kept aside on each host, until `tarn replica divergent purge %s --reason WHY`\n", shellWord(c.Share))
+	fmt.Fprintf(a.stderr, "the newer data are kept aside on each host, until `tarn replica divergent purge %s --revert %d --reason WHY`\n",
+		shellWord(c.Share), s.GetFencing().GetEpoch())
 	if c.Wait {
 		if s, err = c.await(ctx, a, s); err != nil {
 			return err
@@ -117,13 +135,9 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarnv1.Share, error) {
 	a.SetPending("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
 	a.held = blockingHost{share: s.GetId(), by: isActive}
-	before, err := a.withMembers(ctx, s)
-	if err != nil {
-		return s, err
-	}
 	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
 	if err == nil {
-		err = checkReverted([]*tarnv1.Share{s}, []*tarnv1.Share{end})
+		err = checkReverted(s, end)
 	}
 	if err != nil || s.GetGroupId() == "" {
 		return end, err
@@ -132,7 +146,7 @@ func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarn
 		return end, err
 	}
 	after, err := a.withMembers(ctx, end)
-	return end, cmp.Or(err, checkReverted(before, after))
+	return end, cmp.Or(err, checkReverted(s, after...))
 }
 
 // withMembers returns the shares of a group, or the share alone if it is no group.
@@ -143,14 +157,14 @@ func (a *app) withMembers(ctx context.Context, s *tarnv1.Share) ([]*tarnv1.Share
 	return a.members(ctx, s)
 }
 
-// checkReverted compares the shares at the start of a revert with those at its end.
-func checkReverted(before, after []*tarnv1.Share) error {
-	epochs := map[string]uint64{}
-	for _, s := range before {
-		epochs[s.GetId()] = s.GetFencing().GetEpoch()
-	}
+// checkReverted fails if a share has left the epoch that a revert gave it. begun is the answer to that request.
+func checkReverted(begun *tarnv1.Share, after ...*tarnv1.Share) error {
 	for _, s := range after {
-		if epoch, known := epochs[s.GetId()]; known && epoch != s.GetFencing().GetEpoch() {
+		epoch := revertOf(s, begun, begun.GetFencing().GetEpoch()).GetEpoch()
+		if s.GetId() == begun.GetId() {
+			epoch = begun.GetFencing().GetEpoch()
+		}
+		if epoch != 0 && epoch != s.GetFencing().GetEpoch() {
 			name := command.Printable(cmp.Or(s.GetName(), s.GetId()))
 			return fail(exitFailure, "the revert was cancelled or interrupted, and share %s may have the data from before", name).
 				next("`tarn message list --resource %s` says which; then repeat the command", s.GetId())
@@ -161,11 +175,56 @@ func checkReverted(before, after []*tarnv1.Share) error {
 
 // revertedTo returns the time of the state to which a member went back with its group's last revert, if it did.
 func revertedTo(m, group *tarnv1.Share) (*timestamppb.Timestamp, bool) {
-	last := func(s *tarnv1.Share) *tarnv1.LineageEntry {
-		all := append([]*tarnv1.LineageEntry{nil}, s.GetFencing().GetLineage()...)
-		return all[len(all)-1]
+	e := revertOf(m, group, group.GetFencing().GetEpoch())
+	return e.GetBaseTakenAt(), e != nil
+}
+
+// revertOf returns the part of m in the revert that began an epoch of share, or nil. m is that share, or its member.
+func revertOf(m, share *tarnv1.Share, epoch uint64) *tarnv1.LineageEntry {
+	all := share.GetFencing().GetLineage()
+	i := slices.IndexFunc(all, func(e *tarnv1.LineageEntry) bool { return e.GetEpoch() == epoch && e.GetReverted() })
+	if i < 0 {
+		return nil
 	}
-	return last(m).GetBaseTakenAt(), last(m).GetReverted() && proto.Equal(last(m).GetAt(), last(group).GetAt())
+	if m.GetId() == share.GetId() {
+		return all[i]
+	}
+	for _, e := range slices.Backward(m.GetFencing().GetLineage()) {
+		if e.GetReverted() && proto.Equal(e.GetAt(), all[i].GetAt()) {
+			return e
+		}
+	}
+	return nil
+}
+
+// copiesOfRevert returns those of a share's divergent copies that the revert which began an epoch has put aside.
+func (a *app) copiesOfRevert(ctx context.Context, s *tarnv1.Share, epoch uint64, all []*tarnv1.DivergentCopy) ([]*tarnv1.DivergentCopy, error) {
+	if revertOf(s, s, epoch) == nil {
+		return nil, usage("epoch %d of the share did not begin with a revert that is still recorded", epoch).
+			next("`tarn replica divergent list %s` shows its copies, and each can be purged by its GUID", s.GetId())
+	}
+	parts, err := a.withMembers(ctx, s)
+	byID := map[string]*tarnv1.Share{s.GetId(): s}
+	for _, m := range parts {
+		byID[m.GetId()] = m
+	}
+	return slices.DeleteFunc(all, func(d *tarnv1.DivergentCopy) bool {
+		m := byID[d.GetShareId()]
+		return !isOfRevert(d, m, revertOf(m, s, epoch))
+	}), err
+}
+
+// revertClockSlack is how far the clock of a host may be behind the leader's for its copies to count as those of a revert.
+const revertClockSlack = 2 * time.Second
+
+// isOfRevert reports whether the revert e of a share, which may be nil, has put d aside. A former owner that returns
+// after the revert puts the writes that a failover has lost into the same copy, so that one does not count.
+func isOfRevert(d *tarnv1.DivergentCopy, s *tarnv1.Share, e *tarnv1.LineageEntry) bool {
+	hasLoss := slices.ContainsFunc(s.GetLosses(), func(l *tarnv1.Loss) bool {
+		return l.GetReplicaId() == d.GetReplicaId() && l.GetReport().GetEpochFrom() == d.GetEpoch()
+	})
+	return e != nil && !hasLoss && d.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_REVERT && d.GetBaseGuid() == e.GetBaseGuid() &&
+		d.GetEpoch() < e.GetEpoch() && !d.GetCreatedAt().AsTime().Before(e.GetAt().AsTime().Add(-revertClockSlack))
 }
 
 // snapshotOf returns the snapshot with the given name or id. A name is looked up in this share only,
