@@ -233,6 +233,7 @@ func (tx *txn) activateMember(m *tarnv1.Share, c *raftv1.Activate) *Error {
 		if !ok {
 			return refuseFor(cause.Busy, "members", "it is not ready to move")
 		}
+		tx.takeNameOfInstant(m)
 		_, err := tx.activate(c.GetMembers()[at])
 		return err
 	}

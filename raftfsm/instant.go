@@ -1,6 +1,10 @@
 package raftfsm
 
 import (
+	"cmp"
+	"slices"
+	"strings"
+
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -45,4 +49,55 @@ func (tx *txn) checkInstantChange(old, next *tarnv1.Share) *Error {
 
 func refuseInstant(field string, h *tarnv1.Host) *Error {
 	return refuseFor(cause.NeedsUpgrade, field, "the agent of host %s cannot keep a tree at one instant yet; upgrade it", h.GetName())
+}
+
+// nameInTree returns the name that a dataset has in the tree beside r, a replica of the member m. It is "" outside of that.
+func (tx *txn) nameInTree(m *tarnv1.Share, r *tarnv1.Replica, dataset string) string {
+	group, _ := tx.s.Share(m.GetGroupId())
+	if name, inside := strings.CutPrefix(dataset, TreeRoot(tx.s.Beside(group, r))+"/"); inside {
+		return name
+	}
+	return ""
+}
+
+// lastStay returns the last stay of a member under a name, or nil.
+func lastStay(m *tarnv1.Share, name string) *tarnv1.MemberStay {
+	for _, stay := range slices.Backward(m.GetStays()) {
+		if stay.GetName() == name {
+			return stay
+		}
+	}
+	return nil
+}
+
+// notePath records the present path in next, the changed record of a member whose owner has left the name dataset.
+func (tx *txn) notePath(next *tarnv1.Share, owner *tarnv1.Replica, dataset string) {
+	if tx.s.minVersion < Version14 || !OneInstant(next) || !IsMember(next) {
+		return
+	}
+	next.Stays = Stays(next)
+	if stay := lastStay(next, tx.nameInTree(next, owner, dataset)); stay != nil {
+		stay.Path = next.GetPath()
+	}
+}
+
+// takeNameOfInstant gives a member that moves by force the name that its copy still has, and the path of that time.
+// It cannot wait for a survey, because the names decide which members a revert pauses.
+func (tx *txn) takeNameOfInstant(m *tarnv1.Share) {
+	if tx.s.minVersion < Version14 || !OneInstant(m) || m.GetFencing().GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
+		return
+	}
+	owner, _ := tx.owner(m)
+	target, _ := tx.s.Replica(m.GetFencing().GetTargetReplicaId())
+	name := tx.nameInTree(m, target, target.GetDataset())
+	if name == "" || name == m.GetMemberName() && name == tx.nameInTree(m, owner, owner.GetDataset()) {
+		return
+	}
+	group, _ := tx.s.Share(m.GetGroupId())
+	next := changeShare(m)
+	if m.GetPath() != "" {
+		next.Path = cmp.Or(lastStay(m, name).GetPath(), m.GetPath())
+	}
+	tx.renameMember(next, group, name)
+	tx.saveShare(m, next)
 }

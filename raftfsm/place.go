@@ -83,6 +83,7 @@ func (tx *txn) followMove(s *tarnv1.Share, next *tarnv1.Replica, t *raftv1.Repli
 	if next.GetDataset() == "" || !isBelow(t.GetDataset(), next.GetPool()) {
 		return s
 	}
+	former := next.GetDataset()
 	if next.Dataset = t.GetDataset(); next.GetWantedDataset() == t.GetDataset() {
 		next.WantedDataset = ""
 	}
@@ -90,6 +91,9 @@ func (tx *txn) followMove(s *tarnv1.Share, next *tarnv1.Replica, t *raftv1.Repli
 		return s
 	}
 	moved := changeShare(s)
+	if former != next.GetDataset() {
+		tx.notePath(moved, next, former)
+	}
 	moved.Path = t.GetPath()
 	return tx.saveShare(s, moved)
 }

@@ -52,6 +52,7 @@ const (
 	// It adds tarn:one_instant and tarn:pool_encryption.
 	Version13 = 13
 	// Version14 adds tarn:anonuid, tarn:anongid and tarn:inherit_access, and a member's own values of extraspec.AccessKeys.
+	// A forced promotion to one instant gives the members the names and paths of that instant.
 	Version14 = 14
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version14

@@ -24,13 +24,14 @@ type pending struct {
 	failing bool
 	// instant is the group with whose other members it is taken as one round, or "".
 	instant string
+	shape   uint32
 }
 
 // pending returns a snapshot of the entry. The caller holds Cadence.mu.
 func (e *entry) pending(name string) pending {
 	p := pending{e: e, name: name, failing: e.seen.Err != nil}
 	if e.OneInstant && naming.IsReplication(name) {
-		p.instant = e.Group
+		p.instant, p.shape = e.Group, e.shape
 	}
 	return p
 }

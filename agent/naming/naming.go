@@ -52,9 +52,23 @@ func Replication(share string, epoch, seq uint64, at time.Time) string {
 // firstRound is the lowest sequence number that is the id of a round, and no count.
 const firstRound = 1e12
 
+// roundsPerShape is the range of the random part of a round.
+const roundsPerShape = 1e11
+
 // NewRound returns a sequence number for the snapshots that one call takes of all members of a group. It travels with
-// each of them, so a copy knows which ones belong together without a record of its own.
-func NewRound() uint64 { return firstRound + rand.Uint64N(9*firstRound) }
+// each of them, so a copy knows which ones belong together without a record of its own. It begins with the digest of the
+// tree's asof.Shape.
+func NewRound(shape uint32) uint64 {
+	return uint64(shape)*roundsPerShape + rand.Uint64N(roundsPerShape)
+}
+
+// ShapeOf returns the digest that a round begins with. It is 0 for the rounds of older agents.
+func ShapeOf(round uint64) uint32 {
+	if shape := round / roundsPerShape; shape >= asof.FirstShape && shape < 10*asof.FirstShape {
+		return uint32(shape)
+	}
+	return 0
+}
 
 // Round returns the round of one of the share's snapshots, or 0 if it was taken alone.
 func Round(name, share string) uint64 {

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -36,6 +37,11 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
 		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.key.renewals, InPlace: w.s.inPlace(),
 		Volume: f.ds.Volume, OneInstant: a.GetOneInstant(),
+	}
+	if t.OneInstant && a.GetTree() != nil {
+		t.Root = cmp.Or(a.GetContainer(), t.Dataset)
+	} else if t.OneInstant {
+		t.Member = a.GetMemberName()
 	}
 	if t.OneInstant || slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
 		t.Group = a.GetGroupId()

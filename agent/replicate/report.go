@@ -69,6 +69,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	f, n := &w.s.f, w.s.reportedHead()
 	r.AtInstant = w.s.instant.snapshot.GUID != 0
+	r.InstantShape, r.NewestShape = w.s.shapes()
 	served := w.s.lease && f.ds.Mounted && !f.ds.ReadOnly && w.s.exported(false)
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && (served || w.s.isSource() && !w.s.unclaimed())
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())

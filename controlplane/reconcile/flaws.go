@@ -82,7 +82,8 @@ func (r *round) flawsOf(s *shareFacts, rep *tarnv1.Replica) flaws {
 	}
 	all, known := r.treeFlaws[rep]
 	if !known {
-		all = r.ownFlaws(s, rep) | flawLacksMember.when(rep.GetId() != s.owner() && r.uncopied(s, rep) != nil)
+		all = r.ownFlaws(s, rep) | flawLacksMember.when(rep.GetId() != s.owner() && r.uncopied(s, rep) != nil) |
+			flawNoInstant.when(r.hasOtherShape(s, rep))
 		for m, beside := range r.takers(s, rep) {
 			all |= r.ownFlaws(m, beside)
 		}

@@ -73,6 +73,8 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		text.remedy = "`tarn host failback " + r.hostName(rep) + "` ends that"
 	case flaw == flawUnreachable:
 		text.why, text.remedy = "clients would not reach it: "+r.view.ReplicaUnreachable(s.Share, rep), "correct that"
+	case flaw == flawNoInstant && r.hasOtherShape(s, rep):
+		text.why = "it does not have " + strings.Join(r.offInstant(s, rep), ", ") + " as at its newest round, which tarn:one_instant asks for"
 	case flaw == flawLacksMember:
 		text.why = fmt.Sprintf("member %q has no copy there", r.uncopied(s, rep).GetName())
 		text.remedy = "`tarn promote " + rep.GetId() + " --force --reason WHY` goes without it"

@@ -74,6 +74,9 @@ func (r *round) changeMembers(group *shareFacts, members []*tarnv1.Share, survey
 			c.Departed = append(c.Departed, id)
 		}
 	}
+	if r.holdsDepartures(group, c.GetDeparted()) {
+		c.Departed = nil
+	}
 	for _, d := range survey.GetFound() {
 		if !names[d.GetName()] && len(members) < raftfsm.MaxMembers {
 			c.Found = append(c.Found, d)
@@ -100,6 +103,8 @@ type copyTree struct {
 	*round
 	root    *tarnv1.Replica
 	members []*tarnv1.Share
+	// keepsNames means that the copy's instant has not passed the renames yet.
+	keepsNames bool
 	// byMember has each member's copy by the member's name, or nil. byDataset has the copies by their
 	// present names, with those of members that are leaving.
 	byMember, byDataset map[string]*tarnv1.Replica
@@ -107,6 +112,7 @@ type copyTree struct {
 
 func (r *round) copyTreeOf(group *shareFacts, members []*tarnv1.Share, root *tarnv1.Replica) *copyTree {
 	t := &copyTree{round: r, root: root, members: members, byMember: map[string]*tarnv1.Replica{}, byDataset: map[string]*tarnv1.Replica{}}
+	t.keepsNames = r.holdsNames(group, root)
 	for m := range r.view.AllMembers(group.GetId()) {
 		rep := r.view.Beside(m, root)
 		if t.byDataset[rep.GetDataset()] = rep; !r.view.Leaves(m) {
@@ -131,7 +137,7 @@ func (t *copyTree) follow(c *raftv1.ChangeGroup) {
 			if t.hasRoomFor(name) && t.settledAbove(name) && t.view.ShareStatus(m) == tarnv1.Status_STATUS_AVAILABLE && len(c.GetCopies()) < copiesAtOnce {
 				c.Copies = append(c.Copies, &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()})
 			}
-		case !raftfsm.IsGoing(rep) && t.wanted(rep, name) != rep.GetWantedDataset():
+		case !t.keepsNames && !raftfsm.IsGoing(rep) && t.wanted(rep, name) != rep.GetWantedDataset():
 			if c.WantedDatasets == nil {
 				c.WantedDatasets = map[string]string{}
 			}

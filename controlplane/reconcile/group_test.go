@@ -32,6 +32,13 @@ func (h *simHost) datasets() []string {
 	return all
 }
 
+func (h *simHost) pathOf(dataset string) string {
+	if !h.hasPaths {
+		return ""
+	}
+	return "/" + dataset
+}
+
 // rename is zfs rename, which takes the children along.
 func (h *simHost) rename(from, to string) {
 	if slices.Contains(h.datasets(), to) || strings.HasPrefix(to, from+"/") {
@@ -77,8 +84,11 @@ func (h *simHost) followTree(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Re
 	if wanted := a.GetWantedDataset(); wanted != "" && a.GetRole() == tarnv1.Role_ROLE_SECONDARY && r.dataset == a.GetDataset() {
 		h.rename(r.dataset, wanted)
 	}
+	if r.destroyed && h.missing != nil {
+		out.Error = h.missing
+	}
 	if r.dataset != a.GetDataset() {
-		out.MovedTo = &tarnv1.Place{Dataset: r.dataset}
+		out.MovedTo = &tarnv1.Place{Dataset: r.dataset, Path: h.pathOf(r.dataset)}
 	}
 	if a.GetTree() != nil && (out.GetWritable() || r.ack != nil) {
 		out.Tree = h.survey(r.ack.GetOpId())
@@ -102,7 +112,7 @@ func (h *simHost) survey(op string) *tarnv1.TreeSurvey {
 	}
 	for _, d := range slices.Sorted(slices.Values(h.fresh)) {
 		if !taken[d] {
-			out.Found = append(out.Found, &tarnv1.TreeDataset{Name: strings.TrimPrefix(d, simRoot+"/")})
+			out.Found = append(out.Found, &tarnv1.TreeDataset{Name: strings.TrimPrefix(d, simRoot+"/"), Path: h.pathOf(d)})
 		}
 	}
 	return out

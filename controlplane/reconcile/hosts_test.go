@@ -33,6 +33,10 @@ type simHost struct {
 	// health of its pool is reported if it is set. While that is SUSPENDED, no replica changes.
 	health    string
 	integrity *tarnv1.PoolIntegrity
+	// missing is the error that it reports for the destroyed datasets of a tree.
+	missing *tarnv1.ReplicaError
+	// hasPaths: the datasets of its tree are mounted at their names.
+	hasPaths bool
 	// full: its pool has no room left. It is reported with health.
 	full bool
 	// busy: a demotion does not come to an end.

@@ -138,7 +138,9 @@ func (w *world) addHost(name, zone string, class tarnv1.FenceClass) {
 	w.order = append(w.order, name)
 	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
 		Id: name, Name: name, AvailabilityZone: zone, Backend: "sim", Address: name + ":1", SessionId: "1", FenceClass: class,
-		Capabilities: map[string]string{"revert_to_snapshot_support": "true", raftfsm.InPlaceCapability: "true", raftfsm.ProofCapability: "true"},
+		Capabilities: map[string]string{
+			"revert_to_snapshot_support": "true", "tarn:one_instant": "true", raftfsm.InPlaceCapability: "true", raftfsm.ProofCapability: "true",
+		},
 		Pools: []*tarnv1.Pool{{
 			Name: "p", ReplicationDomain: "d", TotalCapacityGib: 1000, FreeCapacityGib: 1000, Health: "ONLINE",
 			ThinProvisioning: true, MaxOverSubscriptionRatio: 2,

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/asof"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -130,6 +131,27 @@ func (item *Item) summarize(newest bool) {
 	}
 	item.Moment = cmp.Or(item.GetMoment(), timestamppb.New(last))
 	item.NoCommonMoment = !newest && item.lacksMoment()
+	if !newest && item.GetGroup() {
+		item.MembersChangedSince = item.changedSince(item.GetMoment().AsTime())
+	}
+}
+
+// changedSince names the members that have left the tree after a time and do not come back, or come back under a later name.
+func (item *Item) changedSince(moment time.Time) (names []string) {
+	coming := map[string]bool{}
+	for _, c := range item.copies {
+		id := asof.ID(c.GetShareId())
+		own := slices.DeleteFunc(asof.JournalOf(c.GetStays()), func(s asof.Stay) bool { return s.ID != id })
+		if coming[id] = true; len(own) > 1 && own[len(own)-1].From.After(moment) {
+			names = append(names, item.names[c].full)
+		}
+	}
+	for _, stay := range asof.JournalOf(item.copies[0].GetStays()) {
+		if !coming[stay.ID] && stay.Until.After(moment) {
+			names = append(names, item.names[item.copies[0]].full+stay.Name)
+		}
+	}
+	return names
 }
 
 // lacksMoment reports whether several datasets have files, and no moment is recorded for them.

@@ -129,6 +129,9 @@ func Loss(l *tarnv1.Loss) string {
 	if n := len(report.GetLostSnapshots()); n > 0 {
 		text += fmt.Sprintf(", and %d snapshots of users", n)
 	}
+	if off := OffInstant(report); off != "" {
+		text += " (" + off + ")"
+	}
 	switch d := l.GetDivergentCopy(); {
 	case d == nil:
 		return text + " may be lost; replica " + l.GetReplicaId() + " has any such writes, and puts them aside when its host is back; if it is deleted before, `tarn host orphans list` has them"
@@ -265,6 +268,8 @@ func FailoverLoss(behind *durationpb.Duration, loss *tarnv1.LossReport) string {
 // MembersApart returns a remark in brackets on how the members of a group fit together after a forced promotion, or "".
 func MembersApart(loss *tarnv1.LossReport) string {
 	switch apart := loss.GetMembersApart(); {
+	case len(loss.GetMembersOffInstant()) > 0:
+		return " (" + OffInstant(loss) + ")"
 	case loss.GetOneInstant():
 		return " (members of one instant)"
 	case apart == nil:
@@ -273,6 +278,14 @@ func MembersApart(loss *tarnv1.LossReport) string {
 		return " (members less than 1s apart)"
 	}
 	return " (members about " + Duration(loss.GetMembersApart()) + " apart)"
+}
+
+// OffInstant names the members for which a group with tarn:one_instant is not of one instant. It returns "" if there are none.
+func OffInstant(loss *tarnv1.LossReport) string {
+	if len(loss.GetMembersOffInstant()) == 0 {
+		return ""
+	}
+	return "no common instant: the copy lacks " + strings.Join(loss.GetMembersOffInstant(), ", ") + ", or has another name or time for it"
 }
 
 // PromotionStep describes a step of a promotion.

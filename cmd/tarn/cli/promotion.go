@@ -116,6 +116,9 @@ func printLoss(w io.Writer, op *tarnv1.Promotion) {
 		text += "; the old active replica was last heard of at " + stampText(at) + ", and may have taken more since"
 	}
 	fmt.Fprintln(w, text)
+	if off := display.OffInstant(loss); off != "" {
+		fmt.Fprintf(w, "%s; `tarn replica divergent list` shows the copies of former members\n", command.Printable(off))
+	}
 	for _, s := range loss.GetLostSnapshots() {
 		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), command.Printable(s.GetName()))
 	}

@@ -57,6 +57,9 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	if s.GetNoCommonMoment() {
 		fmt.Fprintln(w, "  no moment is recorded that all members have. Each goes on from its newest state, so they may not fit together")
 	}
+	if changed := s.GetMembersChangedSince(); len(changed) > 0 {
+		fmt.Fprintf(w, "  the tree is not the one of that moment, since these left it or were renamed later: %s; --at TIME gives that one\n", command.SomeOf(changed))
+	}
 	if newer := s.GetNewerMembers(); len(newer) > 0 {
 		fmt.Fprintf(w, "  that is the newest moment that all members have. The later states of %s become divergent copies; --newest serves them instead\n", command.SomeOf(newer))
 	}

@@ -3926,7 +3926,10 @@ type ReplicaReport struct {
 	// The planned promotion for which this target has the final snapshot, no changes of its own, and the share's properties.
 	CheckedOpId string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
 	// With Assignment.one_instant: the head and the lag are those of the newest round that the members on this pool share.
-	AtInstant     bool              `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
+	AtInstant bool `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
+	// Digests of the members and names that the owner's tree had in that round, and in this replica's newest; 0 if unknown.
+	InstantShape  uint32            `protobuf:"varint,630,opt,name=instant_shape,json=instantShape,proto3" json:"instant_shape,omitempty"`
+	NewestShape   uint32            `protobuf:"varint,631,opt,name=newest_shape,json=newestShape,proto3" json:"newest_shape,omitempty"`
 	Encryption    ReplicaEncryption `protobuf:"varint,541,opt,name=encryption,proto3,enum=tarn.v1.ReplicaEncryption" json:"encryption,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4303,6 +4306,20 @@ func (x *ReplicaReport) GetAtInstant() bool {
 		return x.AtInstant
 	}
 	return false
+}
+
+func (x *ReplicaReport) GetInstantShape() uint32 {
+	if x != nil {
+		return x.InstantShape
+	}
+	return 0
+}
+
+func (x *ReplicaReport) GetNewestShape() uint32 {
+	if x != nil {
+		return x.NewestShape
+	}
+	return 0
 }
 
 func (x *ReplicaReport) GetEncryption() ReplicaEncryption {
@@ -6602,7 +6619,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xd7\x10\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xa1\x11\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6661,7 +6678,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
 	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\x12\x1e\n" +
 	"\n" +
-	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12;\n" +
+	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12$\n" +
+	"\rinstant_shape\x18\xf6\x04 \x01(\rR\finstantShape\x12\"\n" +
+	"\fnewest_shape\x18\xf7\x04 \x01(\rR\vnewestShape\x12;\n" +
 	"\n" +
 	"encryption\x18\x9d\x04 \x01(\x0e2\x1a.tarn.v1.ReplicaEncryptionR\n" +
 	"encryption\"\xc4\x03\n" +

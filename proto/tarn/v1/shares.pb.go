@@ -3972,6 +3972,8 @@ type RecoveredShare struct {
 	Rows []*RecoveredDataset `protobuf:"bytes,440,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The copy of a group has no moment that all members share, so each goes on from its newest state.
 	NoCommonMoment bool `protobuf:"varint,470,opt,name=no_common_moment,json=noCommonMoment,proto3" json:"no_common_moment,omitempty"`
+	// The members, also former ones, that have left the tree or were renamed after that moment.
+	MembersChangedSince []string `protobuf:"bytes,630,rep,name=members_changed_since,json=membersChangedSince,proto3" json:"members_changed_since,omitempty"`
 	// Only in a dry run without a time: the other copies that have later states, or that may have some.
 	NewerCopies []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
 	// It comes back unencrypted, although its copy or a dataset above its new place is encrypted.
@@ -4134,6 +4136,13 @@ func (x *RecoveredShare) GetNoCommonMoment() bool {
 		return x.NoCommonMoment
 	}
 	return false
+}
+
+func (x *RecoveredShare) GetMembersChangedSince() []string {
+	if x != nil {
+		return x.MembersChangedSince
+	}
+	return nil
 }
 
 func (x *RecoveredShare) GetNewerCopies() []*NewerCopy {
@@ -8389,7 +8398,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
 	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\x123\n" +
-	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\xba\x06\n" +
+	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\xef\x06\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8410,7 +8419,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\brecorded\x18\xae\x03 \x03(\v2%.tarn.v1.RecoveredShare.RecordedEntryR\brecorded\x127\n" +
 	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x12.\n" +
 	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x12)\n" +
-	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x126\n" +
+	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x123\n" +
+	"\x15members_changed_since\x18\xf6\x04 \x03(\tR\x13membersChangedSince\x126\n" +
 	"\fnewer_copies\x18\x9c\x04 \x03(\v2\x12.tarn.v1.NewerCopyR\vnewerCopies\x12*\n" +
 	"\x10loses_encryption\x18\x9d\x04 \x01(\bR\x0flosesEncryption\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +

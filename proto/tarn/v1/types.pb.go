@@ -4528,10 +4528,13 @@ type LossReport struct {
 	// For a group: the member that has lost most, whose times these are. Empty if that is the root.
 	Member string `protobuf:"bytes,360,opt,name=member,proto3" json:"member,omitempty"`
 	// Only in the plan of a group: whether all members go on from one instant, or else how far apart their states are.
-	OneInstant    bool                 `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
-	MembersApart  *durationpb.Duration `protobuf:"bytes,541,opt,name=members_apart,json=membersApart,proto3" json:"members_apart,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OneInstant   bool                 `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	MembersApart *durationpb.Duration `protobuf:"bytes,541,opt,name=members_apart,json=membersApart,proto3" json:"members_apart,omitempty"`
+	// For a group with tarn:one_instant: up to 20 members, also former ones, that the copy does not have as they were at
+	// its instant. They have joined, left or been renamed, or share no round with the others.
+	MembersOffInstant []string `protobuf:"bytes,630,rep,name=members_off_instant,json=membersOffInstant,proto3" json:"members_off_instant,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *LossReport) Reset() {
@@ -4644,6 +4647,13 @@ func (x *LossReport) GetOneInstant() bool {
 func (x *LossReport) GetMembersApart() *durationpb.Duration {
 	if x != nil {
 		return x.MembersApart
+	}
+	return nil
+}
+
+func (x *LossReport) GetMembersOffInstant() []string {
+	if x != nil {
+		return x.MembersOffInstant
 	}
 	return nil
 }
@@ -11498,8 +11508,10 @@ type MemberStay struct {
 	// As Share.member_name.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Both count from 1970. until_seconds is 0 unless the dataset has left the tree.
-	FromSeconds   int64 `protobuf:"varint,3,opt,name=from_seconds,json=fromSeconds,proto3" json:"from_seconds,omitempty"`
-	UntilSeconds  int64 `protobuf:"varint,4,opt,name=until_seconds,json=untilSeconds,proto3" json:"until_seconds,omitempty"`
+	FromSeconds  int64 `protobuf:"varint,3,opt,name=from_seconds,json=fromSeconds,proto3" json:"from_seconds,omitempty"`
+	UntilSeconds int64 `protobuf:"varint,4,opt,name=until_seconds,json=untilSeconds,proto3" json:"until_seconds,omitempty"`
+	// With tarn:one_instant: the share's path before a rename changed it.
+	Path          string `protobuf:"bytes,630,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11560,6 +11572,13 @@ func (x *MemberStay) GetUntilSeconds() int64 {
 		return x.UntilSeconds
 	}
 	return 0
+}
+
+func (x *MemberStay) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 type CheckRecoveryRequest struct {
@@ -12454,7 +12473,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12\x1d\n" +
 	"\n" +
-	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xa1\x04\n" +
+	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xd2\x04\n" +
 	"\n" +
 	"LossReport\x12\x1d\n" +
 	"\n" +
@@ -12470,7 +12489,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06member\x18\xe8\x02 \x01(\tR\x06member\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12?\n" +
-	"\rmembers_apart\x18\x9d\x04 \x01(\v2\x19.google.protobuf.DurationR\fmembersApart\"\xd5\x01\n" +
+	"\rmembers_apart\x18\x9d\x04 \x01(\v2\x19.google.protobuf.DurationR\fmembersApart\x12/\n" +
+	"\x13members_off_instant\x18\xf6\x04 \x03(\tR\x11membersOffInstant\"\xd5\x01\n" +
 	"\x04Loss\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x06report\x18\x02 \x01(\v2\x13.tarn.v1.LossReportR\x06report\x12\x1d\n" +
@@ -13235,13 +13255,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"properties\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x95\x01\n" +
 	"\n" +
 	"MemberStay\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
 	"\ffrom_seconds\x18\x03 \x01(\x03R\vfromSeconds\x12#\n" +
-	"\runtil_seconds\x18\x04 \x01(\x03R\funtilSeconds\"x\n" +
+	"\runtil_seconds\x18\x04 \x01(\x03R\funtilSeconds\x12\x13\n" +
+	"\x04path\x18\xf6\x04 \x01(\tR\x04path\"x\n" +
 	"\x14CheckRecoveryRequest\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x122\n" +

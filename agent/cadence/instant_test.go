@@ -1,0 +1,39 @@
+package cadence
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tarn/agent/naming"
+	"tarn/internal/asof"
+	"tarn/zfs"
+	"tarn/zfs/memzfs"
+)
+
+func TestIdleTreeGetsARoundForEachShape(t *testing.T) {
+	rig(t, 2, func(c *Cadence, fs *memzfs.Host, names []string) {
+		root, member := track(names[0], time.Second), track(names[1], time.Second)
+		root.Group, root.OneInstant, member.Group, member.OneInstant, member.Member = "g", true, "g", true, "m"
+		root.Share, member.Share = "root", "member"
+		round := func(want asof.Shape) uint64 {
+			synctest.Sleep(5 * time.Second)
+			_, versions, _ := fs.Peek(root.Dataset)
+			id := naming.Round(zfs.History(versions).Newest().Name, root.Share)
+			if naming.ShapeOf(id) != want.Digest() {
+				t.Errorf("round %d is not of %v", id, want)
+			}
+			return id
+		}
+		c.Set(root)
+		c.Set(member)
+		if whole := (asof.Shape{"root": "", "member": "m"}); round(whole) != round(whole) {
+			t.Error("an unchanged tree gets new rounds")
+		}
+		member.Member = "renamed"
+		c.Set(member)
+		round(asof.Shape{"root": "", "member": "renamed"})
+		c.Remove(member.Replica)
+		round(asof.Shape{"root": ""})
+	})
+}
