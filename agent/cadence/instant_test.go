@@ -2,7 +2,6 @@ package cadence
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"tarn/agent/naming"
@@ -17,7 +16,7 @@ func TestIdleTreeGetsARoundForEachShape(t *testing.T) {
 		root.Group, root.OneInstant, member.Group, member.OneInstant, member.Member = "g", true, "g", true, "m"
 		root.Share, member.Share = "root", "member"
 		round := func(want asof.Shape) uint64 {
-			synctest.Sleep(5 * time.Second)
+			<-time.After(5 * time.Second) // the clock of the bubble
 			_, versions, _ := fs.Peek(root.Dataset)
 			id := naming.Round(zfs.History(versions).Newest().Name, root.Share)
 			if naming.ShapeOf(id) != want.Digest() {
