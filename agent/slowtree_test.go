@@ -40,12 +40,14 @@ type slowTree struct {
 	// each is the time of a mount or unmount, and the mount of the replica broken fails.
 	each   time.Duration
 	broken string
+	// awaits is called when a replica waits for the mounts of the others. It may be nil.
+	awaits func(replicaID string)
 
 	mu     sync.Mutex
 	events []string
 }
 
-func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTree {
+func newSlowTree(t *testing.T, n int, each time.Duration, broken string, edits ...func(*slowTree)) *slowTree {
 	set := workers.NewSet(Config{Base: "tarn", Logger: slog.New(slog.DiscardHandler)})
 	s := &slowTree{t: t, Host: memzfs.New(1, "tank"), order: &exportOrder{replicas: set}, each: each, broken: broken}
 	for i := range n {
@@ -58,6 +60,9 @@ func newSlowTree(t *testing.T, n int, each time.Duration, broken string) *slowTr
 			ReplicaId: id, ShareId: id, GroupId: "0", Pool: "tank", Dataset: name, Path: "/" + name, Role: tarnv1.Role_ROLE_ACTIVE, Epoch: 1,
 			Exports: &tarnv1.Exports{Member: i > 0, Fsid: id, Rules: []*tarnv1.ExportRule{{}}},
 		})
+	}
+	for _, edit := range edits {
+		edit(s)
 	}
 	s.replicas = workers.NewSupervisor(set, s, func() {}, func() {})
 	s.replicas.Begin(t.Context())
@@ -117,6 +122,9 @@ func (s *slowTree) Apply(ctx context.Context, _ string, want *tarnv1.Exports, _ 
 }
 
 func (s *slowTree) Do(ctx context.Context, op place.Op, p place.Place) error {
+	if op == place.AwaitMounts && s.awaits != nil {
+		s.awaits(p.Replica)
+	}
 	i, _ := strconv.Atoi(p.Replica)
 	for _, other := range map[place.Op][]*tarnv1.Assignment{place.Mount: s.all[:i], place.Clear: s.all[i+1:], place.AwaitMounts: s.all}[op] {
 		if d, _ := s.Dataset(ctx, other.GetDataset()); d.Mounted == (op == place.Clear) {
@@ -151,6 +159,16 @@ func TestSlowTreeIsExportedFromTheInsideOut(t *testing.T) {
 			newSlowTree(t, 4, each, "").expect(t, 5*each, "export 3, export 2, export 1, export 0")
 		})
 	}
+}
+
+func TestRevertedParentReportsBeforeItWaitsForItsMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		newSlowTree(t, 2, time.Second, "1", func(s *slowTree) {
+			s.all[0].Reverting = true
+			first := sync.OnceFunc(func() { s.note(fmt.Sprint("waits, and is ready: ", s.order.replicas.Report("0").GetReady())) })
+			s.awaits = func(string) { first() }
+		}).expect(t, 20*time.Second, "waits, and is ready: true")
+	})
 }
 
 func TestBrokenMemberDoesNotKeepTheTreeFromClients(t *testing.T) {
