@@ -57,19 +57,17 @@ func TestInheritedSnapshotsStay(t *testing.T) {
 	}
 }
 
-func TestForeignSnapshotHasASlotOnlyWhereARuleKeepsIt(t *testing.T) {
+// TestNoSnapshotHasASlot: an older leader would take any state of that slot for it.
+func TestNoSnapshotHasASlot(t *testing.T) {
 	const day = 24 * time.Hour
 	a := &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Rules: []*tarnv1.KeepRule{{UpTo: durationpb.New(30 * day), Every: durationpb.New(day)}}}}
-	versions := zfs.History{version(1, "autosnap_hourly", 0), version(2, naming.Replication("s", 1, 1, time.Now()), 0)}
-	versions[0].Creation, versions[1].Creation = time.Now().Add(-3*day), time.Now()
-	for name, c := range map[string]struct {
-		received Periods
-		slot     time.Duration
-	}{"on a copy": {Always, day}, "where it was taken": {nil, 0}} {
+	for _, name := range []string{"autosnap_hourly", naming.Replication("s", 1, 1, time.Now().Add(-3*day))} {
+		versions := zfs.History{version(1, name, 0), version(2, naming.Replication("s", 1, 2, time.Now()), 0)}
+		versions[0].Creation, versions[1].Creation = time.Now().Add(-3*day), time.Now()
 		cfg := newRig(t).pruner.cfg
-		cfg.Received = func() Periods { return c.received }
-		if got := New(cfg).List(a, versions).GetSnapshots()[0]; got.GetKeepSeconds() == 0 || got.GetSlotSeconds() != uint32(c.slot.Seconds()) {
-			t.Errorf("%s it is listed as %v", name, got)
+		cfg.Received = func() Periods { return Always }
+		if got := New(cfg).List(a, versions).GetSnapshots()[0]; got.GetKeepSeconds() != uint32(30*day/time.Second) || got.GetSlotSeconds() != 0 {
+			t.Errorf("%s is listed as %v", name, got)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"tarn/zfs"
 )
 
-// Another tool takes snapshots by the clock, also while nothing is written and while tarn does not run. Such a snapshot
-// may have no periodic state in its slot, but one with the same files. A repeat has the files of its predecessor.
+// Another tool takes snapshots by the clock, also while nothing is written and while tarn does not run. When that tool has
+// pruned one elsewhere, only a periodic state with the same files stands in for it. A repeat has the files of its predecessor.
 
 // Comparer tells whether snapshots differ.
 type Comparer interface {

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sort"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -16,53 +15,40 @@ type holdings map[string]*tarnv1.SnapshotList
 // finder finds a snapshot, or one that stands in for it, on a replica that stays.
 type finder func(*tarnv1.ListedSnapshot) (replicaID string, found *tarnv1.ListedSnapshot)
 
-// finder finds a snapshot, or a periodic state in its slot, on the replica that keeps it longest.
+// finder finds a snapshot by its GUID, on the replica that keeps it longest. A state that is near in time does not stand
+// in for it: a file may be in only one of the two.
 func (h holdings) finder() finder {
 	type instance struct {
 		replicaID string
 		*tarnv1.ListedSnapshot
 	}
-	var periodic []instance
-	byGUID := map[uint64][]instance{}
+	best := map[uint64]instance{}
 	for _, id := range slices.Sorted(maps.Keys(h)) {
 		for _, snap := range h[id].GetSnapshots() {
-			if byGUID[snap.GetGuid()] = append(byGUID[snap.GetGuid()], instance{id, snap}); snap.GetName() == "" {
-				periodic = append(periodic, instance{id, snap})
+			if other, found := best[snap.GetGuid()]; !found || other.GetKeepSeconds() < snap.GetKeepSeconds() {
+				best[snap.GetGuid()] = instance{id, snap}
 			}
 		}
 	}
-	slices.SortStableFunc(periodic, func(a, b instance) int { return cmp.Compare(a.GetTakenAt(), b.GetTakenAt()) })
-	after := func(at int64) int {
-		return sort.Search(len(periodic), func(i int) bool { return periodic[i].GetTakenAt() > at })
-	}
 	return func(snap *tarnv1.ListedSnapshot) (string, *tarnv1.ListedSnapshot) {
-		all := byGUID[snap.GetGuid()]
-		if slot := int64(snap.GetSlotSeconds()); slot > 0 {
-			boundary := (snap.GetTakenAt() + slot - 1) / slot * slot
-			all = slices.Concat(all, periodic[after(boundary-slot):after(boundary)])
-		}
-		if len(all) == 0 {
-			return "", nil
-		}
-		best := slices.MaxFunc(all, func(a, b instance) int { return cmp.Compare(a.GetKeepSeconds(), b.GetKeepSeconds()) })
-		return best.replicaID, best.ListedSnapshot
+		found := best[snap.GetGuid()]
+		return found.replicaID, found.ListedSnapshot
 	}
 }
 
-// orSameFiles also accepts, for another tool's snapshot that expires, the newest periodic state of own with the same files.
-// Another of that tool's snapshots will not do, since the tool may destroy it at any time.
+// orSameFiles also accepts, for a snapshot that expires, the newest periodic state of own with the same files. Another
+// tool's snapshot will not do, since the tool may destroy it at any time.
 func (find finder) orSameFiles(own *tarnv1.SnapshotList) finder {
 	files := func(snap *tarnv1.ListedSnapshot) uint64 { return cmp.Or(snap.GetSameFilesAs(), snap.GetGuid()) }
 	standIns := map[uint64]*tarnv1.ListedSnapshot{}
 	for _, snap := range own.GetSnapshots() {
-		exactly := &tarnv1.ListedSnapshot{Guid: snap.GetGuid()}
-		if _, found := find(exactly); found != nil && found.GetName() == "" {
-			standIns[files(snap)] = exactly
+		if _, found := find(snap); found != nil && found.GetName() == "" {
+			standIns[files(snap)] = snap
 		}
 	}
 	return func(snap *tarnv1.ListedSnapshot) (string, *tarnv1.ListedSnapshot) {
 		on, found := find(snap)
-		if standIn := standIns[files(snap)]; found == nil && standIn != nil && snap.GetName() != "" && snap.GetKeepSeconds() != math.MaxUint32 {
+		if standIn := standIns[files(snap)]; found == nil && standIn != nil && snap.GetKeepSeconds() != math.MaxUint32 {
 			return find(standIn)
 		}
 		return on, found

@@ -62,11 +62,15 @@ func passesOn(has, gets *tarnv1.SnapshotList, base uint64, awaited []uint64) boo
 	for _, guid := range awaited {
 		lacks[guid] = true
 	}
+	received, overtaken := map[uint64]bool{}, false
 	for _, snap := range gets.GetSnapshots() {
 		delete(lacks, snap.GetGuid())
+		received[snap.GetGuid()] = true
 	}
 	for _, snap := range slices.Backward(has.GetSnapshots()) {
-		if lacks[snap.GetGuid()] && snap.GetTakenAt() < newest(gets).GetTakenAt() {
+		// The heir's list may be the newer one, and then only the time tells that it is past a snapshot.
+		overtaken = overtaken || received[snap.GetGuid()] || snap.GetTakenAt() < newest(gets).GetTakenAt()
+		if lacks[snap.GetGuid()] && overtaken {
 			return false
 		}
 		if snap.GetGuid() == base {

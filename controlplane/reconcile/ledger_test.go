@@ -20,11 +20,10 @@ type ledger struct {
 	owed []debt
 }
 
-// debt is a snapshot for which another one in its slot would do.
+// debt is a snapshot that has to stay until a time.
 type debt struct {
 	share string
 	guid  uint64
-	slot  time.Duration
 	until time.Time
 }
 
@@ -41,21 +40,9 @@ func (l *ledger) datasets(share string, reachable bool) (all []*simReplica) {
 	return slices.DeleteFunc(all, func(r *simReplica) bool { return r.share != share || r.gone })
 }
 
-// pays reports whether a snapshot is that of a debt, or stands in for it.
-func (l *ledger) pays(d debt, guid uint64) bool {
-	return guid == d.guid || l.taken[guid].name == "" && sameSlot(l.taken[guid].at, l.taken[d.guid].at, d.slot)
-}
-
-// isPaid reports whether one of the datasets has a snapshot for a debt, or a person has destroyed that after a time.
+// isPaid reports whether one of the datasets has the snapshot of a debt, or a person has destroyed that after a time.
 func (l *ledger) isPaid(d debt, all []*simReplica, after time.Time) bool {
-	for guid, at := range l.vanished {
-		if l.pays(d, guid) && at.After(after) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(all, func(r *simReplica) bool {
-		return slices.ContainsFunc(r.history, func(guid uint64) bool { return l.pays(d, guid) })
-	})
+	return l.vanished[d.guid].After(after) || slices.ContainsFunc(all, func(r *simReplica) bool { return slices.Contains(r.history, d.guid) })
 }
 
 // hasWrites reports whether a dataset has the writes of a snapshot.
@@ -74,8 +61,8 @@ func (l *ledger) checkDestruction(r *simReplica) {
 		l.t.Fatalf("lost writes: %s was the last living replica of %s with them, of %q", id, r.share, l.placement(r.share))
 	}
 	for _, guid := range r.history {
-		age, slot := l.retains(r, guid)
-		if d := (debt{r.share, guid, slot, l.taken[guid].at.Add(age)}); age > 0 {
+		age, _ := l.retains(r, guid)
+		if d := (debt{r.share, guid, l.taken[guid].at.Add(age)}); age > 0 {
 			if l.owed = append(l.owed, d); !l.isPaid(d, rest, l.now.Add(-noticed)) {
 				l.t.Fatalf("lost %s: only %s had the snapshot of %s, of %q", cmp.Or(l.taken[guid].name, "state"), id, l.taken[guid].at, l.placement(r.share))
 			}

@@ -129,21 +129,21 @@ func TestOrdinaryDrainsOfTheFleetEnd(t *testing.T) {
 	f.ledger.checkDebts()
 }
 
-func TestSlots(t *testing.T) {
+// TestNoStateStandsInByItsTime, although an older agent lists a slot.
+func TestNoStateStandsInByItsTime(t *testing.T) {
 	const day = 86400
-	find := holdings{"r": {Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1, TakenAt: 5 * day}, {Guid: 2, TakenAt: 7 * day, Name: "by-hand"}}}}.finder()
-	for _, c := range []struct {
-		at    int64
-		slot  uint32
-		found bool
-	}{{5 * day, day, true}, {4*day + 1, day, true}, {4 * day, day, false}, {5*day + 1, day, false}, {5 * day, 0, false}, {7 * day, day, false}} {
-		if _, other := find(&tarnv1.ListedSnapshot{Guid: 9, TakenAt: c.at, SlotSeconds: c.slot}); other != nil != c.found {
-			t.Errorf("%+v: %v stands in", c, other)
+	find := holdings{"r": {Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1, TakenAt: 4*day + 3600}}}}.finder()
+	for _, name := range []string{"", "before-cleanup"} {
+		for _, at := range []int64{4*day + 1, 4*day + 3600, 5 * day} {
+			snap := &tarnv1.ListedSnapshot{Guid: 9, Name: name, TakenAt: at, KeepSeconds: 30 * day, SlotSeconds: day}
+			if _, other := find.orSameFiles(&tarnv1.SnapshotList{Snapshots: []*tarnv1.ListedSnapshot{snap}})(snap); other != nil {
+				t.Errorf("%v stands in for %v", other, snap)
+			}
 		}
 	}
 }
 
-func TestSameFilesStandInOnlyForAnotherToolsExpiringSnapshot(t *testing.T) {
+func TestSameFilesStandInOnlyForAnExpiringSnapshot(t *testing.T) {
 	own := &tarnv1.SnapshotList{Snapshots: []*tarnv1.ListedSnapshot{
 		{Guid: 1}, {Guid: 2, Name: "idle", SameFilesAs: 1}, {Guid: 3, Name: "for ever", SameFilesAs: 1, KeepSeconds: math.MaxUint32},
 		{Guid: 4, Name: "pruned"}, {Guid: 5, Name: "daily", SameFilesAs: 4},
@@ -178,6 +178,17 @@ func TestBaseThatIsOnlyABookmarkIsNotPassedOn(t *testing.T) {
 	gets := &tarnv1.SnapshotList{Snapshots: has.GetSnapshots()}
 	if passesOn(has, gets, 1, nil) || !passesOn(has, gets, 2, []uint64{3}) || !passesOn(has, gets, 7, nil) {
 		t.Error("only the bookmark is to hold the drain up")
+	}
+}
+
+func TestSkippedStateOfTheSameSecondIsNotOnItsWay(t *testing.T) {
+	all := []*tarnv1.ListedSnapshot{{Guid: 1, TakenAt: 1}, {Guid: 2, TakenAt: 2}, {Guid: 3, TakenAt: 2}}
+	has := &tarnv1.SnapshotList{Snapshots: all}
+	if passesOn(has, &tarnv1.SnapshotList{Snapshots: []*tarnv1.ListedSnapshot{all[0], all[2]}}, 1, []uint64{2}) {
+		t.Error("an awaited state that the heir has skipped is taken to arrive")
+	}
+	if !passesOn(has, &tarnv1.SnapshotList{Snapshots: all[:2]}, 1, []uint64{3}) {
+		t.Error("a state that is still to come holds the drain up")
 	}
 }
 
