@@ -78,7 +78,11 @@ type simHost struct {
 
 // simReplica is a dataset: a history of snapshots, and what is newer than them.
 type simReplica struct {
-	below    *tarnv1.SnapshotList // has the foreign child
+	below *tarnv1.SnapshotList // has the foreign child
+
+	// prunesSole means that only a pin keeps the states in sole, and ignoresPins that none does yet.
+	prunesSole, ignoresPins bool
+
 	share    string
 	role     tarnv1.Role
 	epoch    uint64

@@ -72,9 +72,13 @@ func (l *layout) bequeath() {
 	}
 }
 
-// pinBeforeOrphaning pins the snapshots of a replica that gets no removal check, since its orphan may be purged.
-func (l *layout) pinBeforeOrphaning(rep *tarnv1.Replica) {
-	for _, cmd := range l.pinCommands(l.compare(rep).pins) {
-		l.propose(cmd)
+// pinFirst returns a wait in place of a step that leaves an orphan, until the other replicas list its snapshots as pinned.
+// Such a replica gets no removal check, and its orphan may be purged.
+func (l *layout) pinFirst(rep *tarnv1.Replica, orphan step) step {
+	c, s := l.compare(rep), orphan
+	if c.unpinned {
+		s = c.awaitPins()
 	}
+	s.pinning = c
+	return s
 }

@@ -41,6 +41,8 @@ type step struct {
 	old, heir *tarnv1.Replica
 	// site is where actCreate puts the new replica.
 	site site
+	// pinning has the pins that are proposed with the step, also with a wait. It may be nil.
+	pinning *comparison
 	// why is the reason for actWait, and stuck is true if only an operator can remove it.
 	why   error
 	stuck bool
@@ -237,8 +239,13 @@ func (r *round) stepPlacements() {
 	}
 }
 
-// take proposes the command of a step.
+// take proposes the commands of a step.
 func (l *layout) take(s step) {
+	if s.pinning != nil {
+		for _, cmd := range l.pinCommands(s.pinning.pins) {
+			l.propose(cmd)
+		}
+	}
 	switch s.action {
 	case actCreate:
 		l.propose(l.create(s.site, l.ids()))
@@ -251,9 +258,6 @@ func (l *layout) take(s step) {
 			}}})
 		}
 	case actDelete, actOrphan:
-		if s.action == actOrphan && l.emptyContainerBelow(s.old) != "" {
-			l.pinBeforeOrphaning(s.old)
-		}
 		l.propose(removal(s.old, s.action == actOrphan))
 	}
 }

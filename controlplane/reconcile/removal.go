@@ -21,6 +21,9 @@ func (l *layout) remove(rep, heir *tarnv1.Replica) step {
 		return s
 	}
 	s := l.prove(rep)
+	if s.action == actOrphan {
+		s = l.pinFirst(rep, s)
+	}
 	s.heir = heir
 	return s
 }
@@ -146,9 +149,9 @@ func (l *layout) checkRemoval(rep *tarnv1.Replica) (commands []*raftv1.Command, 
 	switch {
 	case !raftfsm.Mirrored(l.share.Share) && (l.awaitOwner().stuck || l.awaitCopies(rep).stuck):
 		verb.Cancel, changed = true, true
-	case c.refuted() || l.givenUp(rep.GetHostId()) || !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())):
+	case c.refuted() && !c.unpinned || l.givenUp(rep.GetHostId()) || !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())):
 		return []*raftv1.Command{removal(rep, true)}, wait
-	case c.objection().why == nil && !c.arriving:
+	case c.refuted() || c.objection().why == nil && !c.arriving:
 		commands = l.pinCommands(c.pins)
 	}
 	if changed {

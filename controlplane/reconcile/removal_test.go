@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -170,6 +171,50 @@ func TestEmptyContainerLeavesAnOrphan(t *testing.T) {
 		if w.run(5 * time.Minute); w.placement("s") != want || (len(w.hosts["b"].orphans) == 1) != empty {
 			t.Errorf("empty %t: the share is on %q", empty, w.placement("s"))
 		}
+	}
+}
+
+// TestOrphanWaitsForItsPins: the active replica would prune the old states sooner, and is slow to obey.
+func TestOrphanWaitsForItsPins(t *testing.T) {
+	for _, refuted := range []bool{false, true} {
+		w := copiedWorld(t)
+		w.giveOldStates(map[string]uint64{"a": 3, "b": 3})
+		old, owner := w.dataOn("s", "b"), w.dataOn("s", "a")
+		if refuted {
+			w.condemn()
+			w.giveOldStates(map[string]uint64{"a": 2})
+		} else {
+			old.below = &tarnv1.SnapshotList{ForeignChild: "tank/s/sub", ForeignChildrenEmpty: true}
+			w.must(replacement("b", nil))
+		}
+		owner.prunesSole, owner.ignoresPins = true, true
+		if w.run(time.Minute); len(w.hosts["b"].orphans) > 0 || len(w.replicaOn("s", "a").GetPins()) != len(owner.sole) {
+			t.Errorf("refuted %t: %d orphans, and the pins %v", refuted, len(w.hosts["b"].orphans), w.replicaOn("s", "a").GetPins())
+		}
+		owner.ignoresPins = false
+		if w.after(time.Minute, "A c"); len(w.hosts["b"].orphans) != 1 {
+			t.Errorf("refuted %t: no orphan is left", refuted)
+		}
+	}
+}
+
+// TestWaitForPinsEndsAlthoughTheShareIsWritten: each new state needs a pin, since the copy's policy is the longest.
+func TestWaitForPinsEndsAlthoughTheShareIsWritten(t *testing.T) {
+	f := newFleet(t, "a b c d", firstChoice)
+	old := f.replicaOn("by-hand", "b")
+	keep := func(r *tarnv1.Replica, policy string) {
+		f.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: r.GetId(), Keep: policy, Now: true}}})
+	}
+	keep(f.replicaOn("by-hand", "a"), "1d:all")
+	keep(old, "10d:all")
+	f.dataOn("by-hand", "b").below = &tarnv1.SnapshotList{ForeignChild: "tank/s/sub", ForeignChildrenEmpty: true}
+	f.must(replacement("b", nil))
+	for f.replicaOn("by-hand", "c") == nil && f.replicaOn("by-hand", "d") == nil {
+		f.run(tick)
+	}
+	keep(cmp.Or(f.replicaOn("by-hand", "c"), f.replicaOn("by-hand", "d")), "1d:all")
+	if f.play("by-hand" + strings.Repeat(" write:owner 1s", 60)); len(f.hosts["b"].orphans) != 1 || len(f.replicaOn("by-hand", "a").GetPins()) == 0 {
+		t.Errorf("the share is on %q, with the pins %v", f.placement("by-hand"), f.replicaOn("by-hand", "a").GetPins())
 	}
 }
 

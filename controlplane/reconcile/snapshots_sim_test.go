@@ -128,7 +128,12 @@ func (h *simHost) list(r *simReplica) *tarnv1.SnapshotList {
 		out.Snapshots = append(out.Snapshots, &tarnv1.ListedSnapshot{Guid: math.MaxUint64, Name: "earlier", KeepSeconds: math.MaxUint32})
 	}
 	for _, guid := range r.sole {
-		out.Snapshots = append(out.Snapshots, &tarnv1.ListedSnapshot{Guid: guid, TakenAt: int64(guid) * 86400, KeepSeconds: 1 << 31, SlotSeconds: 86400})
+		snap := &tarnv1.ListedSnapshot{Guid: guid, TakenAt: int64(guid) * 86400, KeepSeconds: 1 << 31, SlotSeconds: 86400}
+		pinned := slices.ContainsFunc(r.assigned.GetPins(), func(p *tarnv1.Pin) bool { return p.GetGuid() == guid })
+		if r.prunesSole && (!pinned || r.ignoresPins) {
+			snap.KeepSeconds = 0
+		}
+		out.Snapshots = append(out.Snapshots, snap)
 	}
 	for _, guid := range r.history {
 		age, slot := h.w.retains(r, guid)
