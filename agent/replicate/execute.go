@@ -167,6 +167,9 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
 		w.s.foundMount = false
 		w.mountSeen()
+		if w.s.remount == remountTried {
+			return w.checkMountWritable(ctx)
+		}
 	case doUnmount:
 		if err := w.unmount(ctx, name); err != nil {
 			if errors.Is(err, home.ErrWaits) {
@@ -175,6 +178,9 @@ func (w *Worker) change(ctx context.Context, a action) error {
 			return err
 		}
 		ds.Mounted, w.s.released = false, true
+		if w.s.remount == remountDue {
+			w.s.remount = remountTried
+		}
 		w.mountSeen()
 		w.s.touched = true // the count of written bytes is final only after the unmount
 	case doWritable, doReadOnly:
@@ -236,7 +242,7 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 
 // unmount unmounts the dataset. It uses force after forceAfter failures, but only if the right to
 // write has ended, because the lease expired or another replica became the owner. A demotion or a revert never
-// forces: it waits for its writers, whose data must not be lost.
+// forces: it waits for its writers, whose data must not be lost. Nor does a remount.
 func (w *Worker) unmount(ctx context.Context, name string) error {
 	if err := w.stopTarget(ctx); err != nil {
 		return err
@@ -249,7 +255,7 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	}
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.Role != inventory.RoleReplica
-	force := over && f != nil && f.count >= forceAfter
+	force := over && !w.s.mustRemount() && f != nil && f.count >= forceAfter
 	w.tellBinds(ctx, place.Unbind)
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)

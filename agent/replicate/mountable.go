@@ -3,8 +3,10 @@ package replicate
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"tarn/agent/home"
+	"tarn/internal/display"
 	"tarn/zfs"
 )
 
@@ -78,6 +80,31 @@ func (w *Worker) unblockMount(ctx context.Context) error {
 	return w.cfg.Engine.Set(ctx, w.l.dataset(), props)
 }
 
+// remount is the progress of replacing a mount that stays read-only. That is tried once, so that clients see no endless
+// series of unmounts.
+type remount int
+
+const (
+	remountNone remount = iota
+	remountDue
+	remountTried
+)
+
+// remountAfter is the number of attempts to make a mount writable after which it is replaced.
+const remountAfter = 3
+
+// mustRemount reports whether the mount has to go, so that a writable one can take its place.
+func (s *state) mustRemount() bool {
+	return s.remount == remountDue && s.lease && s.mounted() && s.f.ds.ReadOnly
+}
+
+// noteWritableMount ends a remount, whoever has made the mount writable.
+func (s *state) noteWritableMount() {
+	if s.mounted() && !s.f.ds.ReadOnly {
+		s.remount = remountNone
+	}
+}
+
 // checkMountWritable follows a change to readonly=off. zfs set can succeed without its remount, and zfs get then shows
 // the option of the mount. A mount in the wrong place is replaced anyway.
 func (w *Worker) checkMountWritable(ctx context.Context) error {
@@ -86,9 +113,22 @@ func (w *Worker) checkMountWritable(ctx context.Context) error {
 		return nil
 	}
 	now, err := w.cfg.Engine.Dataset(ctx, ds.Name)
-	if err == nil && now.ReadOnly {
-		err = &zfs.Error{Op: "remount", Object: ds.Name, Class: zfs.ErrBusy, Text: "its mount is still read-only"}
+	if ds.ReadOnly = err != nil || now.ReadOnly; err != nil || !now.ReadOnly {
+		return err
 	}
-	ds.ReadOnly = err != nil
-	return err
+	if f := w.failures[doWritable]; f != nil && f.count+1 >= remountAfter && w.s.remount == remountNone && w.mountedAlone(ctx) {
+		w.log.Warn("the mount stays read-only, and is replaced", "dataset", ds.Name)
+		w.s.remount = remountDue
+	}
+	return &zfs.Error{
+		Op: "remount", Object: ds.Name, Class: zfs.ErrBusy, Text: "its mount is still read-only",
+		Next: "run `mount -o remount,rw " + display.ShellWord(ds.Mountpoint) + "` on its host",
+	}
+}
+
+// mountedAlone reports whether no dataset below this one is mounted. An unmount would stop those, although they are well.
+func (w *Worker) mountedAlone(ctx context.Context) bool {
+	name := w.s.f.ds.Name
+	all, err := w.cfg.Engine.Datasets(ctx, name)
+	return err == nil && !slices.ContainsFunc(all, func(d zfs.Dataset) bool { return d.Mounted && d.Name != name })
 }

@@ -75,6 +75,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.watchKey()
 		w.takeListing()
 		w.noteDamage()
+		w.s.noteWritableMount()
 		w.s.starting = w.cfg.Team.starts(w)
 		w.s.crowdsOut = w.s.following() && w.cfg.Team.clears()
 		w.updateNeighbours()

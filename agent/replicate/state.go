@@ -139,6 +139,7 @@ type episode struct {
 	orphanBelow bool
 	// pathTried means that the former mountpoint has been set, or was rejected.
 	pathTried bool
+	remount   remount
 	// begun is when the episode began or its last pause ended, and revertErr the cause for which its revert was given up.
 	begun     time.Time
 	revertErr error
