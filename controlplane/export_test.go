@@ -43,3 +43,6 @@ func (n *Node) PutOutbox(ctx context.Context, o *raftv1.Outbox) error {
 
 // OtherName is the name of the other node of a pair.
 func (n *Node) OtherName() string { return n.quorum.Other().GetName() }
+
+// DiscardedIDs returns the ids of the discarded logs that the node still has.
+func (n *Node) DiscardedIDs() []string { return n.quorum.discarded.IDs() }

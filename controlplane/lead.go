@@ -64,6 +64,7 @@ func (n *Node) lead(ctx context.Context, term uint64) error {
 	group.Go(func() error { return n.gate.run(ctx, n.decide) })
 	group.Go(func() error { return n.keepLeaseWait(ctx, term, now) })
 	group.Go(func() error { return n.loop.Run(ctx) })
+	group.Go(func() error { return n.recordDiscardedLogs(ctx) })
 	group.Go(func() error { return n.recordLags(ctx) })
 	group.Go(func() error { return n.compareHashes(ctx) })
 	group.Go(func() error { return n.gossip.Lead(ctx, term) })

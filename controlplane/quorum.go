@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/consensus"
+	"tarn/controlplane/discard"
 	"tarn/controlplane/pair"
 	"tarn/internal/loop"
 	"tarn/internal/machine"
@@ -34,16 +36,19 @@ type quorum struct {
 	*pair.Pair
 	cfg       Config
 	consensus *consensus.Node
+	discarded *discard.Store
 }
 
 func (n *Node) openQuorum() error {
+	store, err := discard.OpenStore(filepath.Join(n.cfg.DataDir, discardedFile))
+	if err != nil {
+		return err
+	}
 	p, err := pair.Open(pair.Config{
 		Dir: RaftDir(n.cfg.DataDir), ID: n.id, Boot: cmp.Or(n.cfg.Machine, machine.Boot()), Cluster: n.consensus, Ask: n.peers.node, Logger: n.log,
-		SignOfLife: n.signs.Of,
-	}, func() error {
-		return consensus.Recover(n.offlineConsensus(), []consensus.Server{{ID: n.id, Addr: n.cfg.Advertise}})
-	})
-	n.quorum = &quorum{Pair: p, cfg: n.cfg, consensus: n.consensus}
+		SignOfLife: n.signs.Of, Discard: func(aside string) error { return n.noteDiscarded(store, aside) },
+	}, n.goOnAlone)
+	n.quorum = &quorum{Pair: p, cfg: n.cfg, consensus: n.consensus, discarded: store}
 	return err
 }
 
@@ -65,6 +70,7 @@ func (q *quorum) Node() (*tarnv1.ControlNode, error) {
 	return &tarnv1.ControlNode{
 		Id: q.consensus.ID(), Name: q.cfg.Name, Now: timestamppb.Now(), Members: consensus.Messages(servers), WaitsFor: q.waitsFor(), Other: q.Other(),
 		Lease: q.cfg.Lease.times(), Instance: q.consensus.Instance(), OriginalAddress: q.consensus.Original(),
+		DiscardedLogIds: q.discarded.IDs(),
 	}, nil
 }
 

@@ -20,13 +20,17 @@ func (tx *txn) recordLoss(next *tarnv1.Share, notice *tarnv1.UserMessage) {
 	if tx.s.minVersion < Version7 || f.GetLoss() == nil || NothingLost(f.GetLoss()) {
 		return
 	}
-	next.Losses = append(next.Losses, &tarnv1.Loss{
+	appendLoss(next, &tarnv1.Loss{
 		At: tx.now, Report: f.GetLoss(), ReplicaId: f.GetOwnerReplicaId(), Reason: f.GetConsent().GetReason(),
 	})
-	next.Losses = next.Losses[max(0, len(next.Losses)-maxLosses):]
 	if _, taken := tx.s.Message(notice.GetId()); !taken && notice.GetId() != "" && notice.GetProjectId() == next.GetProjectId() {
 		tx.storeMessage(notice)
 	}
+}
+
+func appendLoss(next *tarnv1.Share, l *tarnv1.Loss) {
+	next.Losses = append(next.Losses, l)
+	next.Losses = next.Losses[max(0, len(next.Losses)-maxLosses):]
 }
 
 func (tx *txn) acknowledgeLoss(c *raftv1.AcknowledgeLoss) (*tarnv1.Share, *Error) {
@@ -88,9 +92,18 @@ func copyHolding(r *tarnv1.Replica, l *tarnv1.Loss) *tarnv1.DivergentCopy {
 		return nil
 	}
 	for _, d := range r.GetDivergentCopies() {
-		if d.GetEpoch() == l.GetReport().GetEpochFrom() {
+		if HoldsLoss(d, l) {
 			return d
 		}
 	}
 	return nil
+}
+
+// HoldsLoss reports whether a divergent copy of the replica of a loss has lost data. The epochs of a discarded log are not
+// in the lineage, so a host may name an earlier one. Its time tells then, which has whole seconds.
+func HoldsLoss(d *tarnv1.DivergentCopy, l *tarnv1.Loss) bool {
+	if l.GetDiscarded() && d.GetCreatedAt().GetSeconds() >= l.GetReport().GetKeptCreatedAt().GetSeconds() {
+		return true
+	}
+	return d.GetEpoch() == l.GetReport().GetEpochFrom()
 }

@@ -165,5 +165,6 @@ func (tx *txn) deleteMessage(c *raftv1.DeleteMessage) *Error {
 		return missing("id", "message", c.GetId())
 	}
 	tx.dropMessage(m)
+	tx.endDiscardedKeeps(m.GetDiscarded())
 	return nil
 }

@@ -163,6 +163,12 @@ func (v *View) UserByToken(hash string) (*tarnv1.User, bool) {
 	return u, true
 }
 
+// TokenHash returns the hash of a user's present token, or "" if there is none.
+func (v *View) TokenHash(id string) string {
+	r, _ := v.user(id)
+	return r.GetTokenHash()
+}
+
 // Users yields all users and revoked certificates by id.
 func (v *View) Users() iter.Seq[*tarnv1.User] {
 	return func(yield func(*tarnv1.User) bool) {

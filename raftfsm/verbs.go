@@ -96,6 +96,7 @@ var verbs = map[string]verb{
 	"purge_unknown_replica":   withResult(Version7, (*txn).purgeUnknown),
 	"dismiss_unknown_replica": withResult(Version6, (*txn).dismissUnknown),
 	"acknowledge_loss":        withResult(Version7, (*txn).acknowledgeLoss),
+	"state_discarded_losses":  noResult(Version14, (*txn).stateDiscardedLosses),
 	"cancel_promotion":        withResult(baseVersion, (*txn).cancelPromotion),
 	"commit_demotion":         withResult(baseVersion, (*txn).commitDemotion),
 	"commit_seal":             withResult(baseVersion, (*txn).commitSeal),

@@ -53,6 +53,7 @@ const (
 	Version13 = 13
 	// Version14 adds tarn:anonuid, tarn:anongid and tarn:inherit_access, and a member's own values of extraspec.AccessKeys.
 	// A forced promotion to one instant gives the members the names and paths of that instant.
+	// It states the losses of a discarded log, and gives its retention policies a grace period.
 	Version14 = 14
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version14

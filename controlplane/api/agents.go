@@ -41,6 +41,9 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 	if offsite := gate.From(ctx).Grant == gate.Offsite; offsite != req.GetHost().GetOffsite() || offsite && req.GetHost().GetAddress()+req.GetHost().GetGossipAddress() != "" {
 		return nil, gate.Denied("field host.offsite: an off-site host, and no other, has a certificate of role offsite; it has no address")
 	}
+	if err := s.checkArrival(req.GetHost()); err != nil {
+		return nil, err
+	}
 	holdSettings(s.State.View(), req.GetHost())
 	if stored, ok := s.State.View().Host(req.GetHost().GetId()); ok && sameHost(stored, req.GetHost()) {
 		s.Leases.Registered(stored.GetId(), stored.GetSessionId(), false)

@@ -65,7 +65,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return append(people, "agent", "control")
 	case name == "GetCurrentUser":
 		return people
-	case name == "Hello", name == "ExchangeGossip":
+	case name == "Hello", name == "ExchangeGossip", name == "ExchangeDiscardedLogs":
 		return []string{"control"}
 	case name == "GetScrapeTarget":
 		return []string{"control"}

@@ -32,7 +32,7 @@ func TestHostileTexts(t *testing.T) {
 	asked := 0
 	for _, m := range methods(t) {
 		service := string(m.Parent().Name())
-		if service == "AgentService" || service == "JoinService" || m.Name() == "Hello" || m.Name() == "ExchangeGossip" {
+		if service == "AgentService" || service == "JoinService" || m.Name() == "Hello" || strings.HasPrefix(string(m.Name()), "Exchange") {
 			continue // Machines' methods; their fields are checked elsewhere.
 		}
 		fields := m.Input().Fields()

@@ -25,6 +25,9 @@ type Quorum interface {
 	Advice() string
 	Excludes(id string) bool
 	Forget(id string) error
+	CheckArrival(session string, recorded func(id string) bool) error
+	// ExchangeDiscarded forgets the node's discarded logs that are recorded, and returns the others.
+	ExchangeDiscarded(recorded []string) ([]*tarnv1.DiscardedLog, error)
 }
 
 // GetNode implements tarnv1connect.OperatorServiceHandler, on any node.
@@ -96,4 +99,36 @@ func (c *core) proveLeadership(ctx context.Context) error {
 	}
 	_, err := c.Log.ReadIndex(ctx)
 	return err
+}
+
+// ExchangeDiscardedLogs implements tarnv1connect.OperatorServiceHandler, on any node.
+func (s *operators) ExchangeDiscardedLogs(
+	_ context.Context, req *tarnv1.ExchangeDiscardedLogsRequest,
+) (*tarnv1.ExchangeDiscardedLogsResponse, error) {
+	logs, err := s.Quorum.ExchangeDiscarded(req.GetRecordedIds())
+	if err != nil {
+		return nil, err
+	}
+	return &tarnv1.ExchangeDiscardedLogsResponse{Logs: logs}, nil
+}
+
+// checkArrival lets a new agent on the other of two servers wait until this log has the denials that its server knows of.
+func (c *core) checkArrival(h *tarnv1.Host) error {
+	v := c.State.View()
+	stored, known := v.Host(h.GetId())
+	if !known || stored.GetSessionId() == h.GetSessionId() {
+		return nil
+	}
+	node, err := c.Quorum.Node()
+	if err != nil || node.GetOther() == nil || !isOn(h, node.GetOther()) {
+		return err
+	}
+	recorded := func(id string) bool {
+		_, exists := v.Message(id)
+		return exists
+	}
+	if err := c.Quorum.CheckArrival(h.GetSessionId(), recorded); err != nil {
+		return connect.NewError(connect.CodeUnavailable, err)
+	}
+	return nil
 }

@@ -96,6 +96,9 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 			return i
 		},
 	}
+	for i, r := range f.replicas {
+		f.replicas[i] = view.WithDiscardedKeeps(r)
+	}
 	if raftfsm.IsMember(share) {
 		f.rules = append(f.rules, groupRules(view, share, f.rules)...)
 		f.group, _ = view.Share(share.GetGroupId())

@@ -102,6 +102,7 @@ func catalogue() []row {
 		{procedure: tarnv1connect.AgentServiceLeaveProcedure, machines: agent},
 		{procedure: tarnv1connect.OperatorServiceHelloProcedure, machines: ControlNode},
 		{procedure: tarnv1connect.OperatorServiceExchangeGossipProcedure, machines: ControlNode},
+		{procedure: tarnv1connect.OperatorServiceExchangeDiscardedLogsProcedure, machines: ControlNode},
 		{procedure: tarnv1connect.MonitoringServiceGetScrapeTargetProcedure, machines: ControlNode},
 		{projectAction("monitoring:list_targets", byMonitors), tarnv1connect.MonitoringServiceListScrapeTargetsProcedure, 0},
 		{clusterAction("gossip:show"), tarnv1connect.OperatorServiceGetGossipKeysProcedure, 0},

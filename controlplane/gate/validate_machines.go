@@ -219,6 +219,11 @@ func addOperatorRules(r rules) {
 	on(r, func(*checker, *tarnv1.GetGossipKeysRequest) {})
 	on(r, func(*checker, *tarnv1.RotateGossipKeyRequest) {})
 	on(r, func(c *checker, m *tarnv1.ExchangeGossipRequest) { c.id("id", m.GetId()) })
+	on(r, func(c *checker, m *tarnv1.ExchangeDiscardedLogsRequest) {
+		for _, id := range m.GetRecordedIds() {
+			c.id("recorded_ids", id)
+		}
+	})
 	on(r, func(c *checker, m *tarnv1.JoinRequest) {
 		c.required("token", m.GetToken())
 		c.id("node_id", m.GetNodeId())

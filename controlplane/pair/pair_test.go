@@ -22,6 +22,7 @@ type server struct {
 	away            bool
 	sign            *tarnv1.SignOfLife // while it is away
 	peer            *server
+	discarded       []string
 }
 
 func member(name string, voter bool) consensus.Server {
@@ -54,7 +55,9 @@ func (s *server) answer(context.Context, string) (*tarnv1.ControlNode, error) {
 	if s.away {
 		return nil, ErrSilent
 	}
-	return &tarnv1.ControlNode{Id: s.name, Name: s.name, Members: consensus.Messages(s.members), Other: s.Other()}, nil
+	return &tarnv1.ControlNode{
+		Id: s.name, Name: s.name, Members: consensus.Messages(s.members), Other: s.Other(), DiscardedLogIds: s.discarded,
+	}, nil
 }
 
 func (s *server) start() {
@@ -65,6 +68,7 @@ func (s *server) start() {
 	var err error
 	cfg := Config{Dir: s.dir, ID: s.name, Boot: s.boot, Cluster: s, Ask: s.peer.answer, Logger: slog.New(slog.DiscardHandler)}
 	cfg.SignOfLife = func(string) *tarnv1.SignOfLife { return s.peer.sign }
+	cfg.Discard = func(string) error { s.discarded = []string{"log"}; return nil }
 	s.Pair, err = Open(cfg, func() error { s.members = []consensus.Server{member(s.name, true)}; return nil })
 	if err != nil {
 		s.t.Fatal(err)

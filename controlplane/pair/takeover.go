@@ -125,6 +125,7 @@ func (p *Pair) poll(ctx context.Context) error {
 	}
 	r := p.recordFor(servers)
 	if err := p.save(r); err != nil || r.ID == "" {
+		p.said.Store(nil)
 		return err
 	}
 	asking, cancel := context.WithTimeout(ctx, askTime)
@@ -133,6 +134,7 @@ func (p *Pair) poll(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	p.said.Store(said)
 	p.replaced.Store(err == nil && said.GetId() != r.ID)
 	p.silent.Store(errors.Is(err, ErrSilent) || p.replaced.Load())
 	p.rival.Store(said.GetId() == r.ID && p.wentOnAlone(said))

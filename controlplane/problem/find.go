@@ -88,6 +88,7 @@ func (t *tally) checkAll() {
 		t.checkShares(v.Shares())
 		t.checkZones()
 		t.checkLeftovers()
+		t.checkDiscardedLogs()
 		t.checkReceivers()
 		t.checkTokens()
 	case gate.Reader, gate.Member:

@@ -54,6 +54,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_SYSTEM_DISK_FULL, critical, AnyAlert, "Full system disk"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SPACE_SHORT, critical, AnyAlert, "Full pool"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, critical, "TarnCertificateEnds", "TarnCertificateEnds"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED, warning, AnyAlert, "Discarded decisions"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, warning, "TarnWritesLost", "TarnWritesLost"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FILES_OUTVOTED, warning, "TarnFilesOutvoted", "TarnFilesOutvoted"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, warning, AnyAlert, "Held order"},

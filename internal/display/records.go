@@ -123,6 +123,9 @@ func Epoch(r *tarnv1.AuditRecord) string {
 func Loss(l *tarnv1.Loss) string {
 	report := l.GetReport()
 	text := fmt.Sprintf("%s, epoch %d: what was written after %s", Stamp(l.GetAt()), report.GetEpochTo(), Stamp(report.GetKeptCreatedAt()))
+	if l.GetDiscarded() {
+		text += " under a takeover that was discarded"
+	}
 	if report.GetMember() != "" {
 		text += fmt.Sprintf(" in the member %q", report.GetMember())
 	}

@@ -134,7 +134,7 @@ func (c *cluster) everyMethodRefuses(before string) {
 		switch {
 		case m.Parent().Name() == "AgentService":
 			caller = callers["agent"]
-		case m.Name() == "Hello", m.Name() == "ExchangeGossip":
+		case m.Name() == "Hello", m.Name() == "ExchangeGossip", m.Name() == "ExchangeDiscardedLogs":
 			caller = callers["control"]
 		}
 		tried += caller.refusesFields(m)

@@ -3987,6 +3987,8 @@ type ControlNode struct {
 	Instance string `protobuf:"bytes,620,opt,name=instance,proto3" json:"instance,omitempty"`
 	// Set on a clone: the address at which its original has answered.
 	OriginalAddress string `protobuf:"bytes,621,opt,name=original_address,json=originalAddress,proto3" json:"original_address,omitempty"`
+	// The logs that the node has put aside after two takeovers, and that the leader has yet to take up.
+	DiscardedLogIds []string `protobuf:"bytes,700,rep,name=discarded_log_ids,json=discardedLogIds,proto3" json:"discarded_log_ids,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4089,6 +4091,13 @@ func (x *ControlNode) GetOriginalAddress() string {
 		return x.OriginalAddress
 	}
 	return ""
+}
+
+func (x *ControlNode) GetDiscardedLogIds() []string {
+	if x != nil {
+		return x.DiscardedLogIds
+	}
+	return nil
 }
 
 // LeaseTimes is the table [lease] of a node's configuration, with its defaults.
@@ -4403,7 +4412,7 @@ var File_tarn_v1_operator_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
-	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\x1a\x13tarn/v1/zones.proto\"\xd8\x01\n" +
+	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17tarn/v1/discarded.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\x1a\x13tarn/v1/zones.proto\"\xd8\x01\n" +
 	"\x10ListHostsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12+\n" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12(\n" +
@@ -4732,7 +4741,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x06ca_key\x18\x06 \x01(\fB\x04\xe0\xe0\x18\x01R\x05caKey\x12,\n" +
 	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile\"-\n" +
 	"\x0eGetNodeRequest\x12\x1b\n" +
-	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xe8\x02\n" +
+	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\x95\x03\n" +
 	"\vControlNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12,\n" +
@@ -4743,7 +4752,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\tunreached\x18\a \x03(\tR\tunreached\x12*\n" +
 	"\x05lease\x18\x92\x04 \x01(\v2\x13.tarn.v1.LeaseTimesR\x05lease\x12\x1b\n" +
 	"\binstance\x18\xec\x04 \x01(\tR\binstance\x12*\n" +
-	"\x10original_address\x18\xed\x04 \x01(\tR\x0foriginalAddress\"\xa9\x02\n" +
+	"\x10original_address\x18\xed\x04 \x01(\tR\x0foriginalAddress\x12+\n" +
+	"\x11discarded_log_ids\x18\xbc\x05 \x03(\tR\x0fdiscardedLogIds\"\xa9\x02\n" +
 	"\n" +
 	"LeaseTimes\x125\n" +
 	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12-\n" +
@@ -4803,7 +4813,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x0eRemoveLostHost\x12\x1e.tarn.v1.RemoveLostHostRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
 	"\tListPools\x12\x19.tarn.v1.ListPoolsRequest\x1a\x1a.tarn.v1.ListPoolsResponse\x12f\n" +
 	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse\x12B\n" +
-	"\tListZones\x12\x19.tarn.v1.ListZonesRequest\x1a\x1a.tarn.v1.ListZonesResponse2\xb3\f\n" +
+	"\tListZones\x12\x19.tarn.v1.ListZonesRequest\x1a\x1a.tarn.v1.ListZonesResponse2\x9b\r\n" +
 	"\x0fOperatorService\x12>\n" +
 	"\tGetStatus\x12\x19.tarn.v1.GetStatusRequest\x1a\x16.tarn.v1.ClusterStatus\x12T\n" +
 	"\x0fListRaftServers\x12\x1f.tarn.v1.ListRaftServersRequest\x1a .tarn.v1.ListRaftServersResponse\x12P\n" +
@@ -4827,7 +4837,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05Hello\x12\x15.tarn.v1.HelloRequest\x1a\x16.tarn.v1.HelloResponse\x12C\n" +
 	"\rGetGossipKeys\x12\x1d.tarn.v1.GetGossipKeysRequest\x1a\x13.tarn.v1.GossipKeys\x12G\n" +
 	"\x0fRotateGossipKey\x12\x1f.tarn.v1.RotateGossipKeyRequest\x1a\x13.tarn.v1.GossipKeys\x12Q\n" +
-	"\x0eExchangeGossip\x12\x1e.tarn.v1.ExchangeGossipRequest\x1a\x1f.tarn.v1.ExchangeGossipResponse\x128\n" +
+	"\x0eExchangeGossip\x12\x1e.tarn.v1.ExchangeGossipRequest\x1a\x1f.tarn.v1.ExchangeGossipResponse\x12f\n" +
+	"\x15ExchangeDiscardedLogs\x12%.tarn.v1.ExchangeDiscardedLogsRequest\x1a&.tarn.v1.ExchangeDiscardedLogsResponse\x128\n" +
 	"\aGetNode\x12\x17.tarn.v1.GetNodeRequest\x1a\x14.tarn.v1.ControlNode\x12:\n" +
 	"\bTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode\x12?\n" +
 	"\rCheckTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode2\xbc\x01\n" +
@@ -4936,10 +4947,12 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*GetRequest)(nil),                    // 81: tarn.v1.GetRequest
 	(*MoveSharesRequest)(nil),             // 82: tarn.v1.MoveSharesRequest
 	(*ListZonesRequest)(nil),              // 83: tarn.v1.ListZonesRequest
-	(*MoveSharesResponse)(nil),            // 84: tarn.v1.MoveSharesResponse
-	(*Empty)(nil),                         // 85: tarn.v1.Empty
-	(*ListZonesResponse)(nil),             // 86: tarn.v1.ListZonesResponse
-	(*GossipKeys)(nil),                    // 87: tarn.v1.GossipKeys
+	(*ExchangeDiscardedLogsRequest)(nil),  // 84: tarn.v1.ExchangeDiscardedLogsRequest
+	(*MoveSharesResponse)(nil),            // 85: tarn.v1.MoveSharesResponse
+	(*Empty)(nil),                         // 86: tarn.v1.Empty
+	(*ListZonesResponse)(nil),             // 87: tarn.v1.ListZonesResponse
+	(*GossipKeys)(nil),                    // 88: tarn.v1.GossipKeys
+	(*ExchangeDiscardedLogsResponse)(nil), // 89: tarn.v1.ExchangeDiscardedLogsResponse
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
 	59,  // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
@@ -5049,56 +5062,58 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	44,  // 104: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
 	45,  // 105: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
 	46,  // 106: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	52,  // 107: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	56,  // 108: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	56,  // 109: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
-	48,  // 110: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	49,  // 111: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	57,  // 112: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	61,  // 113: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 114: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	61,  // 115: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	61,  // 116: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	61,  // 117: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 118: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 119: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 120: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	84,  // 121: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	84,  // 122: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	84,  // 123: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	61,  // 124: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	85,  // 125: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	85,  // 126: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
-	13,  // 127: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	16,  // 128: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	86,  // 129: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	18,  // 130: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	21,  // 131: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 132: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 133: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	25,  // 134: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	33,  // 135: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	85,  // 136: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	27,  // 137: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	29,  // 138: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	37,  // 139: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	40,  // 140: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	37,  // 141: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	36,  // 142: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	75,  // 143: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	75,  // 144: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	43,  // 145: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	87,  // 146: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	87,  // 147: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	47,  // 148: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	53,  // 149: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	53,  // 150: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	53,  // 151: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
-	51,  // 152: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	50,  // 153: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	50,  // 154: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	113, // [113:155] is the sub-list for method output_type
-	71,  // [71:113] is the sub-list for method input_type
+	84,  // 107: tarn.v1.OperatorService.ExchangeDiscardedLogs:input_type -> tarn.v1.ExchangeDiscardedLogsRequest
+	52,  // 108: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	56,  // 109: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	56,  // 110: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 111: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 112: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	57,  // 113: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	61,  // 114: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 115: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	61,  // 116: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	61,  // 117: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	61,  // 118: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 119: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 120: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 121: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	85,  // 122: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	85,  // 123: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	85,  // 124: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	61,  // 125: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	86,  // 126: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	86,  // 127: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 128: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 129: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	87,  // 130: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 131: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 132: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 133: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 134: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 135: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 136: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	86,  // 137: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 138: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 139: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 140: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 141: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 142: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 143: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	75,  // 144: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	75,  // 145: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 146: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	88,  // 147: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	88,  // 148: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 149: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	89,  // 150: tarn.v1.OperatorService.ExchangeDiscardedLogs:output_type -> tarn.v1.ExchangeDiscardedLogsResponse
+	53,  // 151: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 152: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	53,  // 153: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 154: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 155: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 156: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	114, // [114:157] is the sub-list for method output_type
+	71,  // [71:114] is the sub-list for method input_type
 	71,  // [71:71] is the sub-list for extension type_name
 	71,  // [71:71] is the sub-list for extension extendee
 	0,   // [0:71] is the sub-list for field type_name
@@ -5109,6 +5124,7 @@ func file_tarn_v1_operator_proto_init() {
 	if File_tarn_v1_operator_proto != nil {
 		return
 	}
+	file_tarn_v1_discarded_proto_init()
 	file_tarn_v1_gossip_proto_init()
 	file_tarn_v1_options_proto_init()
 	file_tarn_v1_problems_proto_init()

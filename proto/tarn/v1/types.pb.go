@@ -4667,6 +4667,9 @@ type Loss struct {
 	ReplicaId string `protobuf:"bytes,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	// The reason that was given with the consent.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The replica was active only in a log that was discarded after two takeovers.
+	// report.kept_created_at is then the time at which the replica became active.
+	Discarded bool `protobuf:"varint,700,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	// Output only: the divergent copy in which the former owner's host has kept the data. Unset until
 	// that host is back.
 	DivergentCopy *DivergentCopy `protobuf:"bytes,40,opt,name=divergent_copy,json=divergentCopy,proto3" json:"divergent_copy,omitempty"`
@@ -4730,6 +4733,13 @@ func (x *Loss) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *Loss) GetDiscarded() bool {
+	if x != nil {
+		return x.Discarded
+	}
+	return false
 }
 
 func (x *Loss) GetDivergentCopy() *DivergentCopy {
@@ -9019,6 +9029,8 @@ type UserMessage struct {
 	// Stored only: the text for users who are not operators, if it differs. Responses to such users
 	// carry it in user_message.
 	MemberMessage string `protobuf:"bytes,12,opt,name=member_message,json=memberMessage,proto3" json:"member_message,omitempty"`
+	// Set if the message tells operators of a log that was discarded after two takeovers. Deleting it acknowledges that.
+	Discarded     *DiscardedRecord `protobuf:"bytes,700,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9137,6 +9149,148 @@ func (x *UserMessage) GetMemberMessage() string {
 	return ""
 }
 
+func (x *UserMessage) GetDiscarded() *DiscardedRecord {
+	if x != nil {
+		return x.Discarded
+	}
+	return nil
+}
+
+// DiscardedRecord is what the surviving log keeps of a discarded one.
+type DiscardedRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The server whose log it was.
+	Server string `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	// For people: the decisions that were repeated, and the others. Long lists are cut.
+	RepeatedDecisions []string `protobuf:"bytes,2,rep,name=repeated_decisions,json=repeatedDecisions,proto3" json:"repeated_decisions,omitempty"`
+	OtherDecisions    []string `protobuf:"bytes,3,rep,name=other_decisions,json=otherDecisions,proto3" json:"other_decisions,omitempty"`
+	// These policies go on protecting their states.
+	Keeps []*DiscardedKeep `protobuf:"bytes,4,rep,name=keeps,proto3" json:"keeps,omitempty"`
+	// The losses that are not in Share.losses yet, by the id of the share. They wait for command version 14.
+	UnstatedLosses map[string]*Loss `protobuf:"bytes,5,rep,name=unstated_losses,json=unstatedLosses,proto3" json:"unstated_losses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *DiscardedRecord) Reset() {
+	*x = DiscardedRecord{}
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardedRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardedRecord) ProtoMessage() {}
+
+func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardedRecord.ProtoReflect.Descriptor instead.
+func (*DiscardedRecord) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *DiscardedRecord) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *DiscardedRecord) GetRepeatedDecisions() []string {
+	if x != nil {
+		return x.RepeatedDecisions
+	}
+	return nil
+}
+
+func (x *DiscardedRecord) GetOtherDecisions() []string {
+	if x != nil {
+		return x.OtherDecisions
+	}
+	return nil
+}
+
+func (x *DiscardedRecord) GetKeeps() []*DiscardedKeep {
+	if x != nil {
+		return x.Keeps
+	}
+	return nil
+}
+
+func (x *DiscardedRecord) GetUnstatedLosses() map[string]*Loss {
+	if x != nil {
+		return x.UnstatedLosses
+	}
+	return nil
+}
+
+// DiscardedKeep is a retention policy that a replica had in a discarded log.
+type DiscardedKeep struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// As in tarn:keep.
+	Keep          string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardedKeep) Reset() {
+	*x = DiscardedKeep{}
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardedKeep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardedKeep) ProtoMessage() {}
+
+func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardedKeep.ProtoReflect.Descriptor instead.
+func (*DiscardedKeep) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *DiscardedKeep) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *DiscardedKeep) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
 // FieldViolation names the field and the rule that a request broke.
 type FieldViolation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9148,7 +9302,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9160,7 +9314,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9173,7 +9327,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -9202,7 +9356,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9214,7 +9368,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9227,7 +9381,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -9260,7 +9414,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9272,7 +9426,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9285,7 +9439,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -9312,7 +9466,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9324,7 +9478,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9337,7 +9491,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -9402,7 +9556,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9414,7 +9568,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9427,7 +9581,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -9457,7 +9611,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9469,7 +9623,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9482,7 +9636,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -9519,7 +9673,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9531,7 +9685,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9544,7 +9698,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -9613,7 +9767,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9625,7 +9779,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9638,7 +9792,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -9783,7 +9937,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9795,7 +9949,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9808,7 +9962,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -9866,7 +10020,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9878,7 +10032,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9891,7 +10045,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *User) GetId() string {
@@ -10008,7 +10162,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10020,7 +10174,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10033,7 +10187,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Lock) GetId() string {
@@ -10119,7 +10273,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10131,7 +10285,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10144,7 +10298,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -10183,7 +10337,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10195,7 +10349,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10208,7 +10362,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -10278,7 +10432,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10290,7 +10444,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10303,7 +10457,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -10421,7 +10575,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10433,7 +10587,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10446,7 +10600,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -10473,7 +10627,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10485,7 +10639,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10498,7 +10652,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NextStep) GetText() string {
@@ -10526,7 +10680,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10538,7 +10692,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10551,7 +10705,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -10597,7 +10751,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10609,7 +10763,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10622,7 +10776,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -10686,7 +10840,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10698,7 +10852,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10711,7 +10865,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -10848,7 +11002,7 @@ type LeftOutDataset struct {
 
 func (x *LeftOutDataset) Reset() {
 	*x = LeftOutDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10860,7 +11014,7 @@ func (x *LeftOutDataset) String() string {
 func (*LeftOutDataset) ProtoMessage() {}
 
 func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10873,7 +11027,7 @@ func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
 func (*LeftOutDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *LeftOutDataset) GetDataset() string {
@@ -10917,7 +11071,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10929,7 +11083,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10942,7 +11096,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -10997,7 +11151,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11009,7 +11163,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11022,7 +11176,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -11107,7 +11261,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11119,7 +11273,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11132,7 +11286,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -11161,7 +11315,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11173,7 +11327,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11186,7 +11340,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -11226,7 +11380,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11238,7 +11392,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11251,7 +11405,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -11343,7 +11497,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11355,7 +11509,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11368,7 +11522,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -11437,7 +11591,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11449,7 +11603,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11462,7 +11616,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -11518,7 +11672,7 @@ type MemberStay struct {
 
 func (x *MemberStay) Reset() {
 	*x = MemberStay{}
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11530,7 +11684,7 @@ func (x *MemberStay) String() string {
 func (*MemberStay) ProtoMessage() {}
 
 func (x *MemberStay) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11543,7 +11697,7 @@ func (x *MemberStay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
 func (*MemberStay) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *MemberStay) GetMember() string {
@@ -11595,7 +11749,7 @@ type CheckRecoveryRequest struct {
 
 func (x *CheckRecoveryRequest) Reset() {
 	*x = CheckRecoveryRequest{}
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11607,7 +11761,7 @@ func (x *CheckRecoveryRequest) String() string {
 func (*CheckRecoveryRequest) ProtoMessage() {}
 
 func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11620,7 +11774,7 @@ func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CheckRecoveryRequest) GetHost() string {
@@ -11655,7 +11809,7 @@ type ExpectedState struct {
 
 func (x *ExpectedState) Reset() {
 	*x = ExpectedState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11667,7 +11821,7 @@ func (x *ExpectedState) String() string {
 func (*ExpectedState) ProtoMessage() {}
 
 func (x *ExpectedState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11680,7 +11834,7 @@ func (x *ExpectedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
 func (*ExpectedState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ExpectedState) GetDataset() string {
@@ -11707,7 +11861,7 @@ type CheckRecoveryResponse struct {
 
 func (x *CheckRecoveryResponse) Reset() {
 	*x = CheckRecoveryResponse{}
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11719,7 +11873,7 @@ func (x *CheckRecoveryResponse) String() string {
 func (*CheckRecoveryResponse) ProtoMessage() {}
 
 func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11732,7 +11886,7 @@ func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CheckRecoveryResponse) GetMissing() []string {
@@ -11759,7 +11913,7 @@ type PoolIntegrity struct {
 
 func (x *PoolIntegrity) Reset() {
 	*x = PoolIntegrity{}
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11771,7 +11925,7 @@ func (x *PoolIntegrity) String() string {
 func (*PoolIntegrity) ProtoMessage() {}
 
 func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11784,7 +11938,7 @@ func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
 func (*PoolIntegrity) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PoolIntegrity) GetPool() string {
@@ -11835,7 +11989,7 @@ type OverdueBackup struct {
 
 func (x *OverdueBackup) Reset() {
 	*x = OverdueBackup{}
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11847,7 +12001,7 @@ func (x *OverdueBackup) String() string {
 func (*OverdueBackup) ProtoMessage() {}
 
 func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11860,7 +12014,7 @@ func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
 func (*OverdueBackup) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
@@ -11889,7 +12043,7 @@ type RemovalCheck struct {
 
 func (x *RemovalCheck) Reset() {
 	*x = RemovalCheck{}
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11901,7 +12055,7 @@ func (x *RemovalCheck) String() string {
 func (*RemovalCheck) ProtoMessage() {}
 
 func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11914,7 +12068,7 @@ func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
 func (*RemovalCheck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RemovalCheck) GetChallenge() uint64 {
@@ -11943,7 +12097,7 @@ type Pin struct {
 
 func (x *Pin) Reset() {
 	*x = Pin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11955,7 +12109,7 @@ func (x *Pin) String() string {
 func (*Pin) ProtoMessage() {}
 
 func (x *Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11968,7 +12122,7 @@ func (x *Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pin.ProtoReflect.Descriptor instead.
 func (*Pin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Pin) GetGuid() uint64 {
@@ -12002,7 +12156,7 @@ type QueuedPromotion struct {
 
 func (x *QueuedPromotion) Reset() {
 	*x = QueuedPromotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12014,7 +12168,7 @@ func (x *QueuedPromotion) String() string {
 func (*QueuedPromotion) ProtoMessage() {}
 
 func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12027,7 +12181,7 @@ func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
 func (*QueuedPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *QueuedPromotion) GetOpId() string {
@@ -12083,7 +12237,7 @@ type Pledging struct {
 
 func (x *Pledging) Reset() {
 	*x = Pledging{}
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12095,7 +12249,7 @@ func (x *Pledging) String() string {
 func (*Pledging) ProtoMessage() {}
 
 func (x *Pledging) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12108,7 +12262,7 @@ func (x *Pledging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
 func (*Pledging) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Pledging) GetVersion() string {
@@ -12152,7 +12306,7 @@ type DiskTrouble struct {
 
 func (x *DiskTrouble) Reset() {
 	*x = DiskTrouble{}
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12164,7 +12318,7 @@ func (x *DiskTrouble) String() string {
 func (*DiskTrouble) ProtoMessage() {}
 
 func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12177,7 +12331,7 @@ func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
 func (*DiskTrouble) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DiskTrouble) GetFault() DiskFault {
@@ -12490,13 +12644,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12?\n" +
 	"\rmembers_apart\x18\x9d\x04 \x01(\v2\x19.google.protobuf.DurationR\fmembersApart\x12/\n" +
-	"\x13members_off_instant\x18\xf6\x04 \x03(\tR\x11membersOffInstant\"\xd5\x01\n" +
+	"\x13members_off_instant\x18\xf6\x04 \x03(\tR\x11membersOffInstant\"\xf4\x01\n" +
 	"\x04Loss\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x06report\x18\x02 \x01(\v2\x13.tarn.v1.LossReportR\x06report\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x03 \x01(\tR\treplicaId\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\x12=\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1d\n" +
+	"\tdiscarded\x18\xbc\x05 \x01(\bR\tdiscarded\x12=\n" +
 	"\x0edivergent_copy\x18( \x01(\v2\x16.tarn.v1.DivergentCopyR\rdivergentCopy\"w\n" +
 	"\fLostSnapshot\x12\x1f\n" +
 	"\vsnapshot_id\x18\x01 \x01(\tR\n" +
@@ -12981,7 +13136,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"QuotaUsage\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x03R\x05limit\x12\x15\n" +
-	"\x06in_use\x18\x02 \x01(\x03R\x05inUse\"\xc0\x03\n" +
+	"\x06in_use\x18\x02 \x01(\x03R\x05inUse\"\xf9\x03\n" +
 	"\vUserMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -13000,7 +13155,21 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\tR\n" +
 	"resourceId\x12!\n" +
 	"\fuser_message\x18\v \x01(\tR\vuserMessage\x12%\n" +
-	"\x0emember_message\x18\f \x01(\tR\rmemberMessage\":\n" +
+	"\x0emember_message\x18\f \x01(\tR\rmemberMessage\x127\n" +
+	"\tdiscarded\x18\xbc\x05 \x01(\v2\x18.tarn.v1.DiscardedRecordR\tdiscarded\"\xd8\x02\n" +
+	"\x0fDiscardedRecord\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\tR\x06server\x12-\n" +
+	"\x12repeated_decisions\x18\x02 \x03(\tR\x11repeatedDecisions\x12'\n" +
+	"\x0fother_decisions\x18\x03 \x03(\tR\x0eotherDecisions\x12,\n" +
+	"\x05keeps\x18\x04 \x03(\v2\x16.tarn.v1.DiscardedKeepR\x05keeps\x12U\n" +
+	"\x0funstated_losses\x18\x05 \x03(\v2,.tarn.v1.DiscardedRecord.UnstatedLossesEntryR\x0eunstatedLosses\x1aP\n" +
+	"\x13UnstatedLossesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12#\n" +
+	"\x05value\x18\x02 \x01(\v2\r.tarn.v1.LossR\x05value:\x028\x01\"B\n" +
+	"\rDiscardedKeep\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\":\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
 	"\x04rule\x18\x02 \x01(\tR\x04rule\"c\n" +
@@ -13582,7 +13751,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -13670,306 +13839,313 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*QuotaLimits)(nil),           // 83: tarn.v1.QuotaLimits
 	(*QuotaUsage)(nil),            // 84: tarn.v1.QuotaUsage
 	(*UserMessage)(nil),           // 85: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 86: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 87: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 88: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 89: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 90: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 91: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 92: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 93: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 94: tarn.v1.AuditLink
-	(*User)(nil),                  // 95: tarn.v1.User
-	(*Lock)(nil),                  // 96: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 97: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 98: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 99: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 100: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 101: tarn.v1.NextStep
-	(*Tree)(nil),                  // 102: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 103: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 104: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 105: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 106: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 107: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 108: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 109: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 110: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 111: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 112: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 113: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 114: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 115: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 116: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 117: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 118: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 119: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 120: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 121: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 122: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 123: tarn.v1.DiskTrouble
-	nil,                           // 124: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 125: tarn.v1.Share.MetadataEntry
-	nil,                           // 126: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 127: tarn.v1.Replica.MetadataEntry
-	nil,                           // 128: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 129: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 130: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 131: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 132: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 133: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 134: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 135: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 136: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 137: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 138: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 139: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 140: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 141: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 142: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 143: tarn.v1.PlannedMove
+	(*DiscardedRecord)(nil),       // 86: tarn.v1.DiscardedRecord
+	(*DiscardedKeep)(nil),         // 87: tarn.v1.DiscardedKeep
+	(*FieldViolation)(nil),        // 88: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 89: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 90: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 91: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 92: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 93: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 94: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 95: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 96: tarn.v1.AuditLink
+	(*User)(nil),                  // 97: tarn.v1.User
+	(*Lock)(nil),                  // 98: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 99: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 100: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 101: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 102: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 103: tarn.v1.NextStep
+	(*Tree)(nil),                  // 104: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 105: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 106: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 107: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 108: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 109: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 110: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 111: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 112: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 113: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 114: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 115: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 116: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 117: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 118: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 119: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 120: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 121: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 122: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 123: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 124: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 125: tarn.v1.DiskTrouble
+	nil,                           // 126: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 127: tarn.v1.Share.MetadataEntry
+	nil,                           // 128: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 129: tarn.v1.Replica.MetadataEntry
+	nil,                           // 130: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 131: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 132: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 133: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 134: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 135: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 136: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 137: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 138: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 139: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 140: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 141: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 142: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 143: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 144: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 145: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 146: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	124, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	139, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	139, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	126, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	142, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	142, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	125, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	140, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	139, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	139, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	127, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	143, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	142, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	142, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	43,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	126, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	128, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	51,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	139, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	142, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	70,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
 	42,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	97,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	99,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	37,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	38,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	35,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	99,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	102, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	139, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	101, // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	104, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	142, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	34,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	113, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	141, // 26: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	115, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	144, // 26: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
 	36,  // 27: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 28: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	139, // 29: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	142, // 29: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	39,  // 30: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	54,  // 31: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	139, // 32: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	142, // 32: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	40,  // 33: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	139, // 34: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	142, // 34: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 35: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 36: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 37: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	139, // 38: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	142, // 38: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 39: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 40: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 41: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	49,  // 42: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	50,  // 43: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	139, // 44: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	142, // 44: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	48,  // 45: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	46,  // 46: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	45,  // 47: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	139, // 48: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	142, // 48: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	44,  // 49: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	47,  // 50: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	25,  // 51: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	109, // 52: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	122, // 53: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	139, // 54: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	111, // 52: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	124, // 53: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	142, // 54: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	65,  // 55: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	139, // 56: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	139, // 57: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	139, // 58: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	142, // 56: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	142, // 57: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	142, // 58: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	49,  // 59: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	45,  // 60: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 61: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	139, // 62: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	142, // 62: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 63: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 64: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	22,  // 65: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	139, // 66: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	139, // 67: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	140, // 68: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	139, // 69: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	140, // 70: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	142, // 66: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	142, // 67: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	143, // 68: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	142, // 69: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	143, // 70: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	52,  // 71: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	139, // 72: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	140, // 73: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	139, // 74: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	142, // 72: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	143, // 73: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	142, // 74: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	50,  // 75: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	64,  // 76: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 77: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 78: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 79: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	139, // 80: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 81: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	127, // 82: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	142, // 79: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	142, // 80: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 81: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	129, // 82: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
 	70,  // 83: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
 	75,  // 84: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	139, // 85: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	142, // 85: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	58,  // 86: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	64,  // 87: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	56,  // 88: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	98,  // 89: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	139, // 90: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	100, // 89: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	142, // 90: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	55,  // 91: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	107, // 92: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	109, // 92: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	54,  // 93: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	117, // 94: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	119, // 95: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	120, // 96: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	121, // 97: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	108, // 98: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	139, // 99: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	119, // 94: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	121, // 95: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	122, // 96: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	123, // 97: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	110, // 98: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	142, // 99: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 100: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 101: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 102: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	139, // 103: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	140, // 104: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	142, // 102: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	142, // 103: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	143, // 104: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
 	57,  // 105: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	19,  // 106: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	139, // 107: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	142, // 107: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
 	58,  // 108: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	12,  // 109: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
 	39,  // 110: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	105, // 111: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	107, // 111: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
 	30,  // 112: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	140, // 113: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	140, // 114: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	143, // 113: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	143, // 114: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	13,  // 115: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	139, // 116: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	142, // 116: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
 	60,  // 117: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	139, // 118: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	140, // 119: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	140, // 120: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	139, // 121: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	142, // 118: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	143, // 119: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	143, // 120: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	142, // 121: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
 	14,  // 122: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	139, // 123: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	142, // 123: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
 	61,  // 124: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	139, // 125: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	142, // 125: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
 	62,  // 126: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	139, // 127: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	139, // 128: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	142, // 127: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	142, // 128: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
 	65,  // 129: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	15,  // 130: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	139, // 131: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	142, // 131: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
 	64,  // 132: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
 	67,  // 133: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	139, // 134: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	139, // 135: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	139, // 136: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	104, // 137: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	142, // 138: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	139, // 139: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	139, // 140: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	139, // 141: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 134: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	142, // 135: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	142, // 136: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	106, // 137: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	145, // 138: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	142, // 139: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	142, // 140: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	142, // 141: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
 	1,   // 142: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	128, // 143: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	139, // 144: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	139, // 145: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 146: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	130, // 143: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	142, // 144: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	142, // 145: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 146: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
 	0,   // 147: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
 	0,   // 148: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
 	0,   // 149: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	139, // 150: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	139, // 151: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 150: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	142, // 151: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
 	16,  // 152: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	129, // 153: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	139, // 154: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	139, // 155: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 153: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	142, // 154: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	142, // 155: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
 	17,  // 156: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	130, // 157: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	139, // 158: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	132, // 157: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	142, // 158: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
 	81,  // 159: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
 	22,  // 160: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
 	20,  // 161: tarn.v1.Host.state:type_name -> tarn.v1.HostState
 	21,  // 162: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	139, // 163: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	139, // 164: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	131, // 165: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	142, // 163: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	142, // 164: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	133, // 165: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
 	65,  // 166: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	139, // 167: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	142, // 167: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
 	22,  // 168: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	139, // 169: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	142, // 169: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
 	76,  // 170: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	139, // 171: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	142, // 171: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
 	80,  // 172: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
 	79,  // 173: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	143, // 174: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	139, // 175: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	117, // 176: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	146, // 174: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	142, // 175: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	119, // 176: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
 	78,  // 177: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
 	2,   // 178: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	132, // 179: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	139, // 180: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	133, // 181: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	139, // 182: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	139, // 183: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	140, // 184: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	140, // 185: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 186: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	140, // 187: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 188: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	78,  // 189: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	91,  // 190: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	134, // 191: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	139, // 192: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	139, // 193: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	139, // 194: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	139, // 195: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	140, // 196: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	139, // 197: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	24,  // 198: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	139, // 199: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	139, // 200: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	139, // 201: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 202: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	100, // 203: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 204: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	139, // 205: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 206: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 207: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 208: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 209: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	139, // 210: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	103, // 211: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	135, // 212: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	106, // 213: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	136, // 214: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	103, // 215: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	105, // 216: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	140, // 217: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	139, // 218: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	108, // 219: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	139, // 220: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	102, // 221: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	137, // 222: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 223: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	139, // 224: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	138, // 225: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	115, // 226: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	109, // 227: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	139, // 228: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 229: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	139, // 230: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	139, // 231: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	139, // 232: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	140, // 233: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 234: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	235, // [235:235] is the sub-list for method output_type
-	235, // [235:235] is the sub-list for method input_type
-	235, // [235:235] is the sub-list for extension type_name
-	235, // [235:235] is the sub-list for extension extendee
-	0,   // [0:235] is the sub-list for field type_name
+	134, // 179: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	142, // 180: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	135, // 181: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	142, // 182: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	142, // 183: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	86,  // 184: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	87,  // 185: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	136, // 186: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	143, // 187: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	143, // 188: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 189: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	143, // 190: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 191: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	78,  // 192: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	93,  // 193: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	137, // 194: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	142, // 195: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	142, // 196: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	142, // 197: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	142, // 198: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	143, // 199: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	142, // 200: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	24,  // 201: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	142, // 202: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	142, // 203: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 204: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 205: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	102, // 206: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 207: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	142, // 208: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 209: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 210: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 211: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 212: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	142, // 213: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	105, // 214: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	138, // 215: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	108, // 216: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	139, // 217: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	105, // 218: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	107, // 219: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	143, // 220: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	142, // 221: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	110, // 222: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	142, // 223: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	104, // 224: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	140, // 225: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 226: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	142, // 227: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	141, // 228: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	117, // 229: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	111, // 230: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	142, // 231: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 232: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	142, // 233: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	142, // 234: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	142, // 235: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	143, // 236: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 237: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	51,  // 238: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	239, // [239:239] is the sub-list for method output_type
+	239, // [239:239] is the sub-list for method input_type
+	239, // [239:239] is the sub-list for extension type_name
+	239, // [239:239] is the sub-list for extension extendee
+	0,   // [0:239] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -13987,7 +14163,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      32,
-			NumMessages:   107,
+			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

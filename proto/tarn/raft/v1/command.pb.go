@@ -197,6 +197,7 @@ type Command struct {
 	//	*Command_CheckRemoval
 	//	*Command_PinSnapshots
 	//	*Command_QueuePromotions
+	//	*Command_StateDiscardedLosses
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -961,6 +962,15 @@ func (x *Command) GetQueuePromotions() *QueuePromotions {
 	return nil
 }
 
+func (x *Command) GetStateDiscardedLosses() *StateDiscardedLosses {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_StateDiscardedLosses); ok {
+			return x.StateDiscardedLosses
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1264,6 +1274,10 @@ type Command_QueuePromotions struct {
 	QueuePromotions *QueuePromotions `protobuf:"bytes,482,opt,name=queue_promotions,json=queuePromotions,proto3,oneof"`
 }
 
+type Command_StateDiscardedLosses struct {
+	StateDiscardedLosses *StateDiscardedLosses `protobuf:"bytes,700,opt,name=state_discarded_losses,json=stateDiscardedLosses,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1411,6 +1425,8 @@ func (*Command_CheckRemoval) isCommand_Verb() {}
 func (*Command_PinSnapshots) isCommand_Verb() {}
 
 func (*Command_QueuePromotions) isCommand_Verb() {}
+
+func (*Command_StateDiscardedLosses) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -7935,11 +7951,56 @@ func (x *PledgingChange) GetTo() *v1.Pledging {
 	return nil
 }
 
+// StateDiscardedLosses moves the unstated losses of a message about a discarded log to their shares.
+type StateDiscardedLosses struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StateDiscardedLosses) Reset() {
+	*x = StateDiscardedLosses{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StateDiscardedLosses) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StateDiscardedLosses) ProtoMessage() {}
+
+func (x *StateDiscardedLosses) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StateDiscardedLosses.ProtoReflect.Descriptor instead.
+func (*StateDiscardedLosses) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *StateDiscardedLosses) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x13tarn/v1/types.proto\"\xc4+\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x13tarn/v1/types.proto\"\xa1,\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -8036,7 +8097,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x12set_host_evacuated\x18\xb8\x03 \x01(\v2\x1e.tarn.raft.v1.SetHostEvacuatedH\x00R\x10setHostEvacuated\x12B\n" +
 	"\rcheck_removal\x18\xe0\x03 \x01(\v2\x1a.tarn.raft.v1.CheckRemovalH\x00R\fcheckRemoval\x12B\n" +
 	"\rpin_snapshots\x18\xe1\x03 \x01(\v2\x1a.tarn.raft.v1.PinSnapshotsH\x00R\fpinSnapshots\x12K\n" +
-	"\x10queue_promotions\x18\xe2\x03 \x01(\v2\x1d.tarn.raft.v1.QueuePromotionsH\x00R\x0fqueuePromotionsB\x06\n" +
+	"\x10queue_promotions\x18\xe2\x03 \x01(\v2\x1d.tarn.raft.v1.QueuePromotionsH\x00R\x0fqueuePromotions\x12[\n" +
+	"\x16state_discarded_losses\x18\xbc\x05 \x01(\v2\".tarn.raft.v1.StateDiscardedLossesH\x00R\x14stateDiscardedLossesB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -8584,7 +8646,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0ePledgingChange\x12%\n" +
 	"\x0eexpected_epoch\x18\x01 \x01(\x04R\rexpectedEpoch\x12)\n" +
 	"\x10expected_version\x18\x02 \x01(\tR\x0fexpectedVersion\x12!\n" +
-	"\x02to\x18\x03 \x01(\v2\x11.tarn.v1.PledgingR\x02to*\xa7\x02\n" +
+	"\x02to\x18\x03 \x01(\v2\x11.tarn.v1.PledgingR\x02to\"&\n" +
+	"\x14StateDiscardedLosses\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id*\xa7\x02\n" +
 	"\n" +
 	"MirrorStep\x12\x1b\n" +
 	"\x17MIRROR_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -8611,7 +8675,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8704,72 +8768,73 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*PinSnapshots)(nil),          // 88: tarn.raft.v1.PinSnapshots
 	(*QueuePromotions)(nil),       // 89: tarn.raft.v1.QueuePromotions
 	(*PledgingChange)(nil),        // 90: tarn.raft.v1.PledgingChange
-	nil,                           // 91: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 92: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 93: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 94: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	nil,                           // 95: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 96: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 97: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 98: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 99: tarn.raft.v1.EndRecovery.HeadsEntry
-	nil,                           // 100: tarn.raft.v1.CheckRemoval.ChecksEntry
-	nil,                           // 101: tarn.raft.v1.QueuePromotions.PromotionsEntry
-	(*timestamppb.Timestamp)(nil), // 102: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 103: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 104: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 105: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 106: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 107: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 108: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 109: tarn.v1.Share
-	(*v1.Replica)(nil),            // 110: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 111: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 112: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 113: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 114: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 115: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 116: tarn.v1.User
-	(*v1.Lock)(nil),               // 117: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 118: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 119: tarn.v1.QuotaExceeded
-	(v1.RefusalReason)(0),         // 120: tarn.v1.RefusalReason
-	(*v1.ShareOrigin)(nil),        // 121: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 122: google.protobuf.Duration
-	(v1.Status)(0),                // 123: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 124: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 125: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 126: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 127: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 128: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 129: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 130: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 131: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 132: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 133: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 134: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 135: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 136: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 137: tarn.v1.HostState
-	(*v1.PoolIntegrity)(nil),      // 138: tarn.v1.PoolIntegrity
-	(*v1.UnknownReplica)(nil),     // 139: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 140: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 141: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 142: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 143: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 144: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 145: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 146: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 147: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 148: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 149: tarn.v1.RecoveryGoal
-	(*v1.Pin)(nil),                // 150: tarn.v1.Pin
-	(*v1.Pledging)(nil),           // 151: tarn.v1.Pledging
-	(*v1.RemovalCheck)(nil),       // 152: tarn.v1.RemovalCheck
-	(*v1.QueuedPromotion)(nil),    // 153: tarn.v1.QueuedPromotion
+	(*StateDiscardedLosses)(nil),  // 91: tarn.raft.v1.StateDiscardedLosses
+	nil,                           // 92: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 93: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 94: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 95: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	nil,                           // 96: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 97: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 98: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 99: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 100: tarn.raft.v1.EndRecovery.HeadsEntry
+	nil,                           // 101: tarn.raft.v1.CheckRemoval.ChecksEntry
+	nil,                           // 102: tarn.raft.v1.QueuePromotions.PromotionsEntry
+	(*timestamppb.Timestamp)(nil), // 103: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 104: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 105: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 106: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 107: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 108: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 109: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 110: tarn.v1.Share
+	(*v1.Replica)(nil),            // 111: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 112: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 113: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 114: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 115: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 116: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 117: tarn.v1.User
+	(*v1.Lock)(nil),               // 118: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 119: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 120: tarn.v1.QuotaExceeded
+	(v1.RefusalReason)(0),         // 121: tarn.v1.RefusalReason
+	(*v1.ShareOrigin)(nil),        // 122: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 123: google.protobuf.Duration
+	(v1.Status)(0),                // 124: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 125: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 126: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 127: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 128: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 129: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 130: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 131: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 132: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 133: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 134: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 135: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 136: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 137: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 138: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 139: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 140: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 141: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 142: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 143: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 144: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 145: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 146: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 147: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 148: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 149: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 150: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 151: tarn.v1.Pin
+	(*v1.Pledging)(nil),           // 152: tarn.v1.Pledging
+	(*v1.RemovalCheck)(nil),       // 153: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 154: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	102, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	103, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8829,13 +8894,13 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	103, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	104, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	104, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	105, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	80,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	80,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	105, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	106, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	107, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	106, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	107, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	108, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
 	81,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
 	83,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
@@ -8846,150 +8911,151 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	87,  // 74: tarn.raft.v1.Command.check_removal:type_name -> tarn.raft.v1.CheckRemoval
 	88,  // 75: tarn.raft.v1.Command.pin_snapshots:type_name -> tarn.raft.v1.PinSnapshots
 	89,  // 76: tarn.raft.v1.Command.queue_promotions:type_name -> tarn.raft.v1.QueuePromotions
-	102, // 77: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 78: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	108, // 79: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	109, // 80: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	110, // 81: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	111, // 82: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	112, // 83: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	113, // 84: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	114, // 85: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	115, // 86: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	116, // 87: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	117, // 88: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	118, // 89: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	103, // 90: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	104, // 91: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	119, // 92: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	120, // 93: tarn.raft.v1.Refusal.reason:type_name -> tarn.v1.RefusalReason
-	108, // 94: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	109, // 95: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	110, // 96: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	121, // 97: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	91,  // 98: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	109, // 99: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	122, // 100: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	102, // 101: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	14,  // 102: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	123, // 103: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	110, // 104: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	92,  // 105: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	110, // 106: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	93,  // 107: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	124, // 108: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	125, // 109: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	122, // 110: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	122, // 111: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	94,  // 112: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	123, // 113: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	126, // 114: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	122, // 115: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	111, // 116: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	95,  // 117: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	127, // 118: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	123, // 119: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	112, // 120: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	117, // 121: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	128, // 122: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	127, // 123: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	117, // 124: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	129, // 125: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	113, // 126: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	114, // 127: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	130, // 128: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	131, // 129: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	115, // 130: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	102, // 131: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	102, // 132: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	116, // 133: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	116, // 134: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	49,  // 135: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	57,  // 136: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	58,  // 137: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	59,  // 138: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	62,  // 139: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	132, // 140: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	60,  // 141: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	61,  // 142: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	123, // 143: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	126, // 144: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	133, // 145: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	134, // 146: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	102, // 147: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	135, // 148: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	136, // 149: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	102, // 150: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	102, // 151: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	123, // 152: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	102, // 153: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	137, // 154: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	137, // 155: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	102, // 156: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	138, // 157: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
-	123, // 158: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	64,  // 159: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	79,  // 160: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	63,  // 161: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	90,  // 162: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
-	0,   // 163: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	139, // 164: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	102, // 165: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	102, // 166: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	140, // 167: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	141, // 168: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	132, // 169: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 170: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	122, // 171: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	102, // 172: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	122, // 173: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	108, // 174: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	109, // 175: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	110, // 176: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	111, // 177: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	142, // 178: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	112, // 179: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	113, // 180: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	132, // 181: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	114, // 182: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 183: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	143, // 184: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 185: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 186: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 187: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	115, // 188: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	117, // 189: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	105, // 190: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	107, // 191: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	103, // 192: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	104, // 193: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	143, // 194: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	144, // 195: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	115, // 196: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	145, // 197: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	146, // 198: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	96,  // 199: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 200: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	97,  // 201: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	147, // 202: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	148, // 203: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	98,  // 204: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 205: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	109, // 206: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	110, // 207: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	149, // 208: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	99,  // 209: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	100, // 210: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
-	150, // 211: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
-	101, // 212: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
-	151, // 213: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
-	152, // 214: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
-	153, // 215: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
-	216, // [216:216] is the sub-list for method output_type
-	216, // [216:216] is the sub-list for method input_type
-	216, // [216:216] is the sub-list for extension type_name
-	216, // [216:216] is the sub-list for extension extendee
-	0,   // [0:216] is the sub-list for field type_name
+	91,  // 77: tarn.raft.v1.Command.state_discarded_losses:type_name -> tarn.raft.v1.StateDiscardedLosses
+	103, // 78: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 79: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	109, // 80: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	110, // 81: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	111, // 82: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	112, // 83: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	113, // 84: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	114, // 85: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	115, // 86: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	116, // 87: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	117, // 88: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	118, // 89: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	119, // 90: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	104, // 91: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	105, // 92: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	120, // 93: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	121, // 94: tarn.raft.v1.Refusal.reason:type_name -> tarn.v1.RefusalReason
+	109, // 95: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	110, // 96: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	111, // 97: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	122, // 98: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	92,  // 99: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	110, // 100: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	123, // 101: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	103, // 102: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	14,  // 103: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
+	124, // 104: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	111, // 105: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	93,  // 106: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	111, // 107: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	94,  // 108: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	125, // 109: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	126, // 110: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	123, // 111: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	123, // 112: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	95,  // 113: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	124, // 114: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	127, // 115: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	123, // 116: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	112, // 117: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	96,  // 118: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	128, // 119: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	124, // 120: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	113, // 121: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	118, // 122: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	129, // 123: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	128, // 124: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	118, // 125: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	130, // 126: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	114, // 127: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	115, // 128: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	131, // 129: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	132, // 130: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	116, // 131: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	103, // 132: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	103, // 133: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	117, // 134: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	117, // 135: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	49,  // 136: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	57,  // 137: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	58,  // 138: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	59,  // 139: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	62,  // 140: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	133, // 141: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	60,  // 142: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	61,  // 143: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	124, // 144: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	127, // 145: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	134, // 146: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	135, // 147: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	103, // 148: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	136, // 149: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	137, // 150: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	103, // 151: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	103, // 152: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	124, // 153: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	103, // 154: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	138, // 155: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	138, // 156: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	103, // 157: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	139, // 158: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	124, // 159: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	64,  // 160: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	79,  // 161: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	63,  // 162: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	90,  // 163: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
+	0,   // 164: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	140, // 165: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	103, // 166: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	103, // 167: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	141, // 168: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	142, // 169: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	133, // 170: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 171: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	123, // 172: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	103, // 173: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	123, // 174: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	109, // 175: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	110, // 176: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	111, // 177: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	112, // 178: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	143, // 179: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	113, // 180: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	114, // 181: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	133, // 182: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	115, // 183: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 184: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	144, // 185: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 186: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 187: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 188: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	116, // 189: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	118, // 190: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	106, // 191: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	108, // 192: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	104, // 193: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	105, // 194: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	144, // 195: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	145, // 196: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	116, // 197: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	146, // 198: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	147, // 199: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	97,  // 200: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 201: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	98,  // 202: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	148, // 203: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	149, // 204: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	99,  // 205: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 206: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	110, // 207: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	111, // 208: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	150, // 209: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	100, // 210: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	101, // 211: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	151, // 212: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	102, // 213: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	152, // 214: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
+	153, // 215: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	154, // 216: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	217, // [217:217] is the sub-list for method output_type
+	217, // [217:217] is the sub-list for method input_type
+	217, // [217:217] is the sub-list for extension type_name
+	217, // [217:217] is the sub-list for extension extendee
+	0,   // [0:217] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -9073,6 +9139,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_CheckRemoval)(nil),
 		(*Command_PinSnapshots)(nil),
 		(*Command_QueuePromotions)(nil),
+		(*Command_StateDiscardedLosses)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -9121,7 +9188,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   101,
+			NumMessages:   102,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

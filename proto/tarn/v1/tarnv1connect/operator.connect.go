@@ -132,6 +132,9 @@ const (
 	// OperatorServiceExchangeGossipProcedure is the fully-qualified name of the OperatorService's
 	// ExchangeGossip RPC.
 	OperatorServiceExchangeGossipProcedure = "/tarn.v1.OperatorService/ExchangeGossip"
+	// OperatorServiceExchangeDiscardedLogsProcedure is the fully-qualified name of the
+	// OperatorService's ExchangeDiscardedLogs RPC.
+	OperatorServiceExchangeDiscardedLogsProcedure = "/tarn.v1.OperatorService/ExchangeDiscardedLogs"
 	// OperatorServiceGetNodeProcedure is the fully-qualified name of the OperatorService's GetNode RPC.
 	OperatorServiceGetNodeProcedure = "/tarn.v1.OperatorService/GetNode"
 	// OperatorServiceTakeOverProcedure is the fully-qualified name of the OperatorService's TakeOver
@@ -812,6 +815,8 @@ type OperatorServiceClient interface {
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
 	// Exchanges the ring's keys and roster between control-plane nodes. Role: control.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
+	// Hands the leader what this node has decided in logs that it put aside after two takeovers. Role: control.
+	ExchangeDiscardedLogs(context.Context, *v1.ExchangeDiscardedLogsRequest) (*v1.ExchangeDiscardedLogsResponse, error)
 	// Returns the local state of the node that receives the call. It works without a leader. Roles:
 	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
@@ -948,6 +953,12 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(operatorServiceMethods.ByName("ExchangeGossip")),
 			connect.WithClientOptions(opts...),
 		),
+		exchangeDiscardedLogs: connect.NewClient[v1.ExchangeDiscardedLogsRequest, v1.ExchangeDiscardedLogsResponse](
+			httpClient,
+			baseURL+OperatorServiceExchangeDiscardedLogsProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("ExchangeDiscardedLogs")),
+			connect.WithClientOptions(opts...),
+		),
 		getNode: connect.NewClient[v1.GetNodeRequest, v1.ControlNode](
 			httpClient,
 			baseURL+OperatorServiceGetNodeProcedure,
@@ -971,28 +982,29 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 
 // operatorServiceClient implements OperatorServiceClient.
 type operatorServiceClient struct {
-	getStatus        *connect.Client[v1.GetStatusRequest, v1.ClusterStatus]
-	listRaftServers  *connect.Client[v1.ListRaftServersRequest, v1.ListRaftServersResponse]
-	addRaftServer    *connect.Client[v1.AddRaftServerRequest, v1.ListRaftServersResponse]
-	removeRaftServer *connect.Client[v1.RemoveRaftServerRequest, v1.ListRaftServersResponse]
-	createJoinToken  *connect.Client[v1.CreateJoinTokenRequest, v1.CreateJoinTokenResponse]
-	listJoinTokens   *connect.Client[v1.ListJoinTokensRequest, v1.ListJoinTokensResponse]
-	revokeJoinToken  *connect.Client[v1.GetRequest, v1.Empty]
-	readBackup       *connect.Client[v1.ReadBackupRequest, v1.ReadBackupResponse]
-	listAuditRecords *connect.Client[v1.ListAuditRecordsRequest, v1.ListAuditRecordsResponse]
-	createUser       *connect.Client[v1.CreateUserRequest, v1.CreateUserResponse]
-	listUsers        *connect.Client[v1.ListUsersRequest, v1.ListUsersResponse]
-	renewUser        *connect.Client[v1.RenewUserRequest, v1.CreateUserResponse]
-	testPolicy       *connect.Client[v1.TestPolicyRequest, v1.TestPolicyResponse]
-	getCurrentUser   *connect.Client[v1.GetCurrentUserRequest, v1.User]
-	revokeUser       *connect.Client[v1.RevokeUserRequest, v1.User]
-	hello            *connect.Client[v1.HelloRequest, v1.HelloResponse]
-	getGossipKeys    *connect.Client[v1.GetGossipKeysRequest, v1.GossipKeys]
-	rotateGossipKey  *connect.Client[v1.RotateGossipKeyRequest, v1.GossipKeys]
-	exchangeGossip   *connect.Client[v1.ExchangeGossipRequest, v1.ExchangeGossipResponse]
-	getNode          *connect.Client[v1.GetNodeRequest, v1.ControlNode]
-	takeOver         *connect.Client[v1.TakeOverRequest, v1.ControlNode]
-	checkTakeOver    *connect.Client[v1.TakeOverRequest, v1.ControlNode]
+	getStatus             *connect.Client[v1.GetStatusRequest, v1.ClusterStatus]
+	listRaftServers       *connect.Client[v1.ListRaftServersRequest, v1.ListRaftServersResponse]
+	addRaftServer         *connect.Client[v1.AddRaftServerRequest, v1.ListRaftServersResponse]
+	removeRaftServer      *connect.Client[v1.RemoveRaftServerRequest, v1.ListRaftServersResponse]
+	createJoinToken       *connect.Client[v1.CreateJoinTokenRequest, v1.CreateJoinTokenResponse]
+	listJoinTokens        *connect.Client[v1.ListJoinTokensRequest, v1.ListJoinTokensResponse]
+	revokeJoinToken       *connect.Client[v1.GetRequest, v1.Empty]
+	readBackup            *connect.Client[v1.ReadBackupRequest, v1.ReadBackupResponse]
+	listAuditRecords      *connect.Client[v1.ListAuditRecordsRequest, v1.ListAuditRecordsResponse]
+	createUser            *connect.Client[v1.CreateUserRequest, v1.CreateUserResponse]
+	listUsers             *connect.Client[v1.ListUsersRequest, v1.ListUsersResponse]
+	renewUser             *connect.Client[v1.RenewUserRequest, v1.CreateUserResponse]
+	testPolicy            *connect.Client[v1.TestPolicyRequest, v1.TestPolicyResponse]
+	getCurrentUser        *connect.Client[v1.GetCurrentUserRequest, v1.User]
+	revokeUser            *connect.Client[v1.RevokeUserRequest, v1.User]
+	hello                 *connect.Client[v1.HelloRequest, v1.HelloResponse]
+	getGossipKeys         *connect.Client[v1.GetGossipKeysRequest, v1.GossipKeys]
+	rotateGossipKey       *connect.Client[v1.RotateGossipKeyRequest, v1.GossipKeys]
+	exchangeGossip        *connect.Client[v1.ExchangeGossipRequest, v1.ExchangeGossipResponse]
+	exchangeDiscardedLogs *connect.Client[v1.ExchangeDiscardedLogsRequest, v1.ExchangeDiscardedLogsResponse]
+	getNode               *connect.Client[v1.GetNodeRequest, v1.ControlNode]
+	takeOver              *connect.Client[v1.TakeOverRequest, v1.ControlNode]
+	checkTakeOver         *connect.Client[v1.TakeOverRequest, v1.ControlNode]
 }
 
 // GetStatus calls tarn.v1.OperatorService.GetStatus.
@@ -1166,6 +1178,15 @@ func (c *operatorServiceClient) ExchangeGossip(ctx context.Context, req *v1.Exch
 	return nil, err
 }
 
+// ExchangeDiscardedLogs calls tarn.v1.OperatorService.ExchangeDiscardedLogs.
+func (c *operatorServiceClient) ExchangeDiscardedLogs(ctx context.Context, req *v1.ExchangeDiscardedLogsRequest) (*v1.ExchangeDiscardedLogsResponse, error) {
+	response, err := c.exchangeDiscardedLogs.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GetNode calls tarn.v1.OperatorService.GetNode.
 func (c *operatorServiceClient) GetNode(ctx context.Context, req *v1.GetNodeRequest) (*v1.ControlNode, error) {
 	response, err := c.getNode.CallUnary(ctx, connect.NewRequest(req))
@@ -1241,6 +1262,8 @@ type OperatorServiceHandler interface {
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
 	// Exchanges the ring's keys and roster between control-plane nodes. Role: control.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
+	// Hands the leader what this node has decided in logs that it put aside after two takeovers. Role: control.
+	ExchangeDiscardedLogs(context.Context, *v1.ExchangeDiscardedLogsRequest) (*v1.ExchangeDiscardedLogsResponse, error)
 	// Returns the local state of the node that receives the call. It works without a leader. Roles:
 	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
@@ -1373,6 +1396,12 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 		connect.WithSchema(operatorServiceMethods.ByName("ExchangeGossip")),
 		connect.WithHandlerOptions(opts...),
 	)
+	operatorServiceExchangeDiscardedLogsHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceExchangeDiscardedLogsProcedure,
+		svc.ExchangeDiscardedLogs,
+		connect.WithSchema(operatorServiceMethods.ByName("ExchangeDiscardedLogs")),
+		connect.WithHandlerOptions(opts...),
+	)
 	operatorServiceGetNodeHandler := connect.NewUnaryHandlerSimple(
 		OperatorServiceGetNodeProcedure,
 		svc.GetNode,
@@ -1431,6 +1460,8 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 			operatorServiceRotateGossipKeyHandler.ServeHTTP(w, r)
 		case OperatorServiceExchangeGossipProcedure:
 			operatorServiceExchangeGossipHandler.ServeHTTP(w, r)
+		case OperatorServiceExchangeDiscardedLogsProcedure:
+			operatorServiceExchangeDiscardedLogsHandler.ServeHTTP(w, r)
 		case OperatorServiceGetNodeProcedure:
 			operatorServiceGetNodeHandler.ServeHTTP(w, r)
 		case OperatorServiceTakeOverProcedure:
@@ -1520,6 +1551,10 @@ func (UnimplementedOperatorServiceHandler) RotateGossipKey(context.Context, *v1.
 
 func (UnimplementedOperatorServiceHandler) ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.ExchangeGossip is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) ExchangeDiscardedLogs(context.Context, *v1.ExchangeDiscardedLogsRequest) (*v1.ExchangeDiscardedLogsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.ExchangeDiscardedLogs is not implemented"))
 }
 
 func (UnimplementedOperatorServiceHandler) GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error) {
