@@ -213,7 +213,11 @@ func TestWaitForPinsEndsAlthoughTheShareIsWritten(t *testing.T) {
 		f.run(tick)
 	}
 	keep(cmp.Or(f.replicaOn("by-hand", "c"), f.replicaOn("by-hand", "d")), "1d:all")
-	if f.play("by-hand" + strings.Repeat(" write:owner 1s", 60)); len(f.hosts["b"].orphans) != 1 || len(f.replicaOn("by-hand", "a").GetPins()) == 0 {
+	for range 60 { // each round sees a state of a new second
+		f.now, f.dataOn("by-hand", "a").dirty = f.now.Add(time.Second-tick), true
+		f.run(tick)
+	}
+	if len(f.hosts["b"].orphans) != 1 || len(f.replicaOn("by-hand", "a").GetPins()) == 0 {
 		t.Errorf("the share is on %q, with the pins %v", f.placement("by-hand"), f.replicaOn("by-hand", "a").GetPins())
 	}
 }
