@@ -40,6 +40,9 @@ type Change int
 const (
 	// ChangeNone: nothing at all was written.
 	ChangeNone Change = iota
+	// ChangeBookkeeping: ZFS counts bytes as written, but no file has changed. The import of a pool does that to each
+	// dataset with an intent log. ZFS receives on top of such a dataset as if it were unchanged.
+	ChangeBookkeeping
 	// ChangeAttributes: no file's content and no directory was written, only attributes. Reading a
 	// file changes its access time.
 	ChangeAttributes
@@ -69,7 +72,7 @@ func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, e
 		return ChangeData, parseError("send", next.FullName(), err)
 	}
 	if h.build.written { // the property written was not 0
-		change = max(change, ChangeAttributes)
+		change = max(change, ChangeBookkeeping)
 	}
 	return change, nil
 }

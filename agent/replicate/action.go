@@ -34,6 +34,7 @@ const (
 	doPullStaging     kind = "pull everything"
 	doReadLog         kind = "read intent log"
 	doSealHead        kind = "snapshot diverged head"
+	doDropEmptyFork   kind = "remove snapshots without changes"
 	doPutAside        kind = "put aside"
 	doRebase          kind = "clone common snapshot"
 	doPromote         kind = "promote clone"

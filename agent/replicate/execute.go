@@ -50,7 +50,7 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.change(ctx, a)
 	}
 	w.stale = true
-	if slices.Contains([]kind{doSealHead, doPutAside, doClearTail, doRetire, doDropSnapshots, doDestroy}, a.kind) {
+	if slices.Contains([]kind{doSealHead, doDropEmptyFork, doPutAside, doClearTail, doRetire, doDropSnapshots, doDestroy}, a.kind) {
 		if err := w.home().Verify(ctx); err != nil {
 			return err
 		}
@@ -82,6 +82,8 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.readLog(ctx)
 	case doSealHead:
 		return w.sealHead(ctx)
+	case doDropEmptyFork:
+		return w.dropEmptyFork(ctx)
 	case doPutAside:
 		return w.putAside(ctx)
 	case doRebase:

@@ -165,7 +165,7 @@ func (w *Worker) prepareRetry(r pullResult) bool {
 		w.s.otherFlags = "" // both variants failed; start over, as either host may be repaired
 		return false
 	case errors.Is(r.err, zfs.ErrModified) && !r.staging && w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY:
-		w.s.modified = true
+		w.s.modified, w.s.forkStays = true, true
 		return true
 	case errors.Is(r.err, zfs.ErrResumable), errors.Is(r.err, zfs.ErrStreamTruncated), errors.Is(r.err, stream.ErrUnreachable):
 		return r.bytes > 0 && !w.cfg.Lacks.Resume // the received part can be resumed

@@ -124,6 +124,8 @@ type episode struct {
 	// diverged is set if the source reported a fork. It points to the last common GUID, or to 0 if
 	// there is none.
 	diverged *zfs.GUID
+	// forkStays means that the snapshots after a fork have changes, or cannot be removed.
+	forkStays bool
 	// modified means that a secondary's dataset has been written since its newest snapshot.
 	modified bool
 	// deadToken means that the source cannot resume the partial receive.

@@ -1,0 +1,51 @@
+package replicate
+
+import (
+	"testing"
+	"time"
+
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// TestFormerOwnerWithoutChangesPutsNothingAside: after a boot it takes snapshots in which no file has changed.
+func TestFormerOwnerWithoutChangesPutsNothingAside(t *testing.T) {
+	for name, story := range map[string]struct {
+		written, last, hold string
+		aside               int
+	}{
+		"unchanged":         {last: naming.DivergentPrefix + "1", hold: naming.HoldDivergent},
+		"written":           {written: "lost\n", last: naming.DivergentPrefix + "1", hold: naming.HoldDivergent, aside: 1},
+		"a user's snapshot": {last: naming.UserPrefix + "wanted", hold: naming.HoldDivergent, aside: 1},
+		"held by a tool":    {last: "hourly", hold: "backup", aside: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everywhere(t, func(t *testing.T, on maker) {
+				c, a, b := pairOn(t, on)
+				a.write("kept\n")
+				c.until("in sync", inSync(a, b))
+				b.kill()
+				a.kill()
+				if story.written != "" {
+					a.write(story.written)
+				}
+				c.must(a.fs.Snapshot(t.Context(), a.dataset()+"@"+naming.Replication(c.share, 1, 1000, time.Now())))
+				c.must(a.fs.Snapshot(t.Context(), a.dataset()+"@"+story.last))
+				c.must(a.fs.Hold(t.Context(), story.hold, a.dataset()+"@"+story.last))
+				lineage := []*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: a.replica}, {Epoch: 2, OwnerReplicaId: b.replica, BaseGuid: b.head()}}
+				a.lease.set(0)
+				b.lease.set(2)
+				a.want, b.want = a.secondary(2, b), b.active(2)
+				a.want.Lineage, b.want.Lineage = lineage, lineage
+				b.start()
+				c.until("the new owner serves", func() bool { return b.report().GetWritable() })
+				b.write("new\n")
+				a.start()
+				c.until("the former owner follows", inSync(b, a))
+				if got := a.report().GetDivergentCopies(); len(got) != story.aside {
+					t.Errorf("put aside: %v", got)
+				}
+			})
+		})
+	}
+}
