@@ -39,7 +39,7 @@ func (a *Agent) untilCopied(ctx context.Context) (working context.Context, stop 
 }
 
 // finishCopies ends the writes of the active replicas, takes a last snapshot, and waits for the copies that
-// are reachable. A takeover after a clean shutdown then loses nothing.
+// are reachable. A takeover after a clean shutdown then loses nothing, and the copies can say so.
 func (a *Agent) finishCopies(ctx context.Context) {
 	owners := slices.DeleteFunc(a.workers.Assignments(), func(as *tarnv1.Assignment) bool {
 		return as.GetRole() != tarnv1.Role_ROLE_ACTIVE || as.GetMirror() != nil
@@ -51,6 +51,11 @@ func (a *Agent) finishCopies(ctx context.Context) {
 	if left := a.awaitEach(ctx, retireTimeout, "shares are being unmounted", owners, a.takesNoWrites); left > 0 {
 		a.cfg.Logger.Warn("shares are still in use, and later writes to them are not copied", "shares", left)
 	}
+	closed := slices.DeleteFunc(slices.Clone(owners), func(as *tarnv1.Assignment) bool {
+		worker := a.workers.Worker(as.GetReplicaId())
+		return worker == nil || !worker.Closed()
+	})
+	closedAt := time.Now()
 	snapshots, cancel := context.WithTimeout(ctx, retireTimeout)
 	defer cancel()
 	for _, pool := range a.pools.Present() {
@@ -60,6 +65,9 @@ func (a *Agent) finishCopies(ctx context.Context) {
 		if err := a.pools.takeLast(snapshots, pool); err != nil {
 			a.cfg.Logger.Warn("the last writes may be in no snapshot", "pool", pool, "err", err)
 		}
+	}
+	for _, as := range closed {
+		a.board.Stop(as.GetReplicaId(), a.control.session, closedAt)
 	}
 	if left := a.awaitEach(ctx, copyPatience, "copies fetch the last snapshot", owners, a.isCopied); left > 0 {
 		a.cfg.Logger.Warn("not all copies have the last writes", "shares", left)
@@ -76,11 +84,13 @@ func (a *Agent) takesNoWrites(as *tarnv1.Assignment) bool {
 	return r.GetMountpoint() == ""
 }
 
-// isCopied reports whether each copy of an active replica has its newest snapshot, or does not ask for it now.
+// isCopied reports whether each copy of an active replica has its newest snapshot and knows of the stop, or does not
+// ask for them now.
 func (a *Agent) isCopied(as *tarnv1.Assignment) bool {
 	worker := a.workers.Worker(as.GetReplicaId())
 	return worker == nil || !slices.ContainsFunc(as.GetPeers(), func(p *tarnv1.Peer) bool {
-		return !p.GetMayRest() && a.streams.listens(p.GetHostId()) && !worker.HasCopied(p.GetReplicaId())
+		return !p.GetMayRest() && a.streams.listens(p.GetHostId()) &&
+			(!worker.HasCopied(p.GetReplicaId()) || a.board.OwesStop(as.GetReplicaId(), p.GetHostId()))
 	})
 }
 

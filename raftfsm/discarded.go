@@ -71,7 +71,7 @@ func (tx *txn) stateDiscardedLosses(c *raftv1.StateDiscardedLosses) *Error {
 		if s, ok := tx.s.Share(id); ok && losses[id] != nil {
 			next, loss := changeShare(s), proto.CloneOf(losses[id])
 			loss.At = tx.now
-			appendLoss(next, loss)
+			next.Losses = withLoss(next.GetLosses(), loss)
 			tx.saveShare(s, next)
 		}
 	}

@@ -87,14 +87,12 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 		if r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && !MayBeAway(r) && s.AccessWaitsFor(share, r) {
 			rules = max(rules, accessOf(share, r))
 		}
-		for _, l := range out.GetLosses() {
-			if d := copyHolding(r, l); d != nil {
-				l.DivergentCopy = d
-			}
-		}
 		if showsExports(share, r) {
 			out.ExportLocations = append(out.ExportLocations, shareExports(share, r)...)
 		}
+	}
+	for _, l := range out.GetLosses() {
+		s.expandLoss(share, l)
 	}
 	if Mirrored(share) {
 		slices.SortStableFunc(out.ExportLocations, preferredFirst)

@@ -126,18 +126,27 @@ func (s *state) GroupLoss(share *tarnv1.Share) *tarnv1.LossReport {
 	loss := f.GetLoss()
 	for _, m := range s.MembersOf(share) {
 		if own := m.GetFencing().GetLoss(); InPromotion(m, f.GetOpId()) && own != nil && !NothingLost(own) {
-			loss = WorseLoss(cmp.Or(loss, &tarnv1.LossReport{EpochFrom: f.GetEpoch(), EpochTo: f.GetEpoch() + 1, KeptGuid: f.GetFinalGuid(), Bound: "exact"}), own, m)
+			loss = s.WorseLoss(cmp.Or(loss, &tarnv1.LossReport{EpochFrom: f.GetEpoch(), EpochTo: f.GetEpoch() + 1, KeptGuid: f.GetFinalGuid(), Bound: "exact"}), own, m)
 		}
 	}
 	return loss
 }
 
 // WorseLoss returns the loss of a group, once that of the member m is added to it.
-func WorseLoss(group, own *tarnv1.LossReport, m *tarnv1.Share) *tarnv1.LossReport {
+func (s *state) WorseLoss(group, own *tarnv1.LossReport, m *tarnv1.Share) *tarnv1.LossReport {
 	out := proto.CloneOf(group)
-	if NothingLost(group) || own.GetKeptAge().AsDuration() > group.GetKeptAge().AsDuration() {
-		out.KeptAge, out.KeptCreatedAt, out.Member = own.GetKeptAge(), own.GetKeptCreatedAt(), m.GetName()
+	older := own.GetKeptAge().AsDuration() > group.GetKeptAge().AsDuration()
+	earlier := older
+	if s.minVersion >= Version14 {
+		earlier = own.GetKeptCreatedAt().AsTime().Before(group.GetKeptCreatedAt().AsTime())
 	}
+	if NothingLost(group) || older {
+		out.KeptAge = own.GetKeptAge()
+	}
+	if NothingLost(group) || earlier {
+		out.KeptCreatedAt, out.Member = own.GetKeptCreatedAt(), m.GetName()
+	}
+	out.AfterCleanStop = own.GetAfterCleanStop() && (group.GetAfterCleanStop() || NothingLost(group))
 	out.LastContact, out.LastKnownDirtyBytes = cmp.Or(out.GetLastContact(), own.GetLastContact()), out.GetLastKnownDirtyBytes()+own.GetLastKnownDirtyBytes()
 	if own.GetBound() != "exact" {
 		out.Bound = own.GetBound()

@@ -160,7 +160,7 @@ func (tx *txn) spreadSince9(m, group *tarnv1.Share, args proto.Message) (err *Er
 
 // hasLossAt reports whether a share still has the loss of the promotion that caused l.
 func hasLossAt(s *tarnv1.Share, l *tarnv1.Loss) bool {
-	return slices.ContainsFunc(s.GetLosses(), func(own *tarnv1.Loss) bool { return compareTime(own.GetAt(), l.GetAt()) == 0 })
+	return partOf(l, s.GetLosses()) != nil
 }
 
 func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Error) {

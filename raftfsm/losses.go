@@ -1,7 +1,10 @@
 package raftfsm
 
 import (
+	"cmp"
 	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -9,6 +12,9 @@ import (
 
 // The losses of forced promotions stay in the share's record until a user acknowledges them, or purges
 // the divergent copy that holds the lost data, or until the former owner has returned without such data.
+
+// After a clean stop a loss is unlikely, but only the former owner can prove that there was none. Until then it is
+// unchecked, and nothing reports it.
 
 // maxLosses bounds the losses in a share's record; the oldest are dropped.
 const maxLosses = 16
@@ -20,17 +26,68 @@ func (tx *txn) recordLoss(next *tarnv1.Share, notice *tarnv1.UserMessage) {
 	if tx.s.minVersion < Version7 || f.GetLoss() == nil || NothingLost(f.GetLoss()) {
 		return
 	}
-	appendLoss(next, &tarnv1.Loss{
-		At: tx.now, Report: f.GetLoss(), ReplicaId: f.GetOwnerReplicaId(), Reason: f.GetConsent().GetReason(),
-	})
+	l := &tarnv1.Loss{At: tx.now, Report: f.GetLoss(), ReplicaId: f.GetOwnerReplicaId(), Reason: f.GetConsent().GetReason()}
+	if f.GetLoss().GetAfterCleanStop() {
+		next.UncheckedLosses = withLoss(next.GetUncheckedLosses(), l)
+		return
+	}
+	next.Losses = withLoss(next.GetLosses(), l)
 	if _, taken := tx.s.Message(notice.GetId()); !taken && notice.GetId() != "" && notice.GetProjectId() == next.GetProjectId() {
 		tx.storeMessage(notice)
 	}
 }
 
-func appendLoss(next *tarnv1.Share, l *tarnv1.Loss) {
-	next.Losses = append(next.Losses, l)
-	next.Losses = next.Losses[max(0, len(next.Losses)-maxLosses):]
+func withLoss(all []*tarnv1.Loss, l *tarnv1.Loss) []*tarnv1.Loss {
+	all = append(all, l)
+	return all[max(0, len(all)-maxLosses):]
+}
+
+func endsIn(epoch uint64) func(*tarnv1.Loss) bool {
+	return func(l *tarnv1.Loss) bool { return l.GetReport().GetEpochTo() == epoch }
+}
+
+// takeUnchecked returns a changed copy of s without the unchecked loss of an epoch, and that loss; nil if there is none.
+func takeUnchecked(s *tarnv1.Share, epoch uint64) (*tarnv1.Share, *tarnv1.Loss) {
+	i := slices.IndexFunc(s.GetUncheckedLosses(), endsIn(epoch))
+	if i < 0 {
+		return nil, nil
+	}
+	next := changeShare(s)
+	l := next.GetUncheckedLosses()[i]
+	if next.UncheckedLosses = slices.Delete(next.GetUncheckedLosses(), i, i+1); len(next.GetUncheckedLosses()) == 0 {
+		next.UncheckedLosses = nil
+	}
+	return next, l
+}
+
+// stateLoss makes a loss of an unchecked one. The file handles stay, since clients have long gone on with them.
+func (tx *txn) stateLoss(t *raftv1.ShareTransition) bool {
+	s, _ := tx.s.Share(t.GetId())
+	next, l := takeUnchecked(s, t.GetStateLossEpoch())
+	if l == nil {
+		return false
+	}
+	reports := []*tarnv1.LossReport{l.GetReport(), next.GetFencing().GetLoss()}
+	for _, p := range next.GetPromotions() {
+		reports = append(reports, p.GetLoss())
+	}
+	for _, report := range reports {
+		if report.GetEpochTo() == t.GetStateLossEpoch() {
+			report.AfterCleanStop = false
+		}
+	}
+	next.Losses = withLoss(next.GetLosses(), l)
+	slices.SortStableFunc(next.GetLosses(), func(a, b *tarnv1.Loss) int {
+		return cmp.Compare(a.GetReport().GetEpochTo(), b.GetReport().GetEpochTo())
+	})
+	tx.saveShare(s, next)
+	return true
+}
+
+// usesCleanStop reports whether a command needs Version14 for an unchecked loss.
+func usesCleanStop(cmd *raftv1.Command) bool {
+	return cmd.GetCommitProof().GetLoss().GetAfterCleanStop() ||
+		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetStateLossEpoch() != 0 })
 }
 
 func (tx *txn) acknowledgeLoss(c *raftv1.AcknowledgeLoss) (*tarnv1.Share, *Error) {
@@ -46,7 +103,11 @@ func (tx *txn) acknowledgeLoss(c *raftv1.AcknowledgeLoss) (*tarnv1.Share, *Error
 
 func (tx *txn) voidLoss(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
-	return ok && tx.forgetLosses(s, func(l *tarnv1.Loss) bool { return l.GetReport().GetEpochTo() == t.GetVoidLossEpoch() }) != s
+	if next, l := takeUnchecked(s, t.GetVoidLossEpoch()); l != nil {
+		tx.saveShare(s, next)
+		return true
+	}
+	return ok && tx.forgetLosses(s, endsIn(t.GetVoidLossEpoch())) != s
 }
 
 // MembersLost reports whether a member of a group still has its part of the group's loss l.
@@ -54,12 +115,39 @@ func (v *View) MembersLost(group *tarnv1.Share, l *tarnv1.Loss) bool {
 	return slices.ContainsFunc(v.MembersOf(group), func(m *tarnv1.Share) bool { return hasLossAt(m, l) })
 }
 
+// MembersUnchecked reports whether a member's part of the group's loss l is still unchecked.
+func (v *View) MembersUnchecked(group *tarnv1.Share, l *tarnv1.Loss) bool {
+	return slices.ContainsFunc(v.MembersOf(group), func(m *tarnv1.Share) bool { return partOf(l, m.GetUncheckedLosses()) != nil })
+}
+
+// partOf returns the one of a member's losses that has the same promotion as l, or nil.
+func partOf(l *tarnv1.Loss, losses []*tarnv1.Loss) *tarnv1.Loss {
+	if i := slices.IndexFunc(losses, func(own *tarnv1.Loss) bool { return compareTime(own.GetAt(), l.GetAt()) == 0 }); i >= 0 {
+		return losses[i]
+	}
+	return nil
+}
+
+// expandLoss sets the output-only fields of l, which is a copy of one of the share's losses.
+func (s *state) expandLoss(share *tarnv1.Share, l *tarnv1.Loss) {
+	r, _ := s.Replica(l.GetReplicaId())
+	l.DivergentCopy = copyHolding(r, l)
+	for _, m := range s.MembersOf(share) {
+		if own := proto.CloneOf(partOf(l, m.GetLosses())); own != nil {
+			s.expandLoss(m, own)
+			own.Report.Member = m.GetName()
+			l.Members = append(l.Members, own)
+		}
+	}
+}
+
 // IsCertain reports whether a loss is known to be one. Until its former owner is back, there may have been no writes.
 func (v *View) IsCertain(s *tarnv1.Share, l *tarnv1.Loss) bool {
 	r, _ := v.Replica(l.GetReplicaId())
 	return l.GetReport().GetBound() == "exact" || len(l.GetReport().GetLostSnapshots()) > 0 || copyHolding(r, l) != nil ||
 		slices.ContainsFunc(v.MembersOf(s), func(m *tarnv1.Share) bool {
-			return slices.ContainsFunc(m.GetLosses(), func(own *tarnv1.Loss) bool { return compareTime(own.GetAt(), l.GetAt()) == 0 && v.IsCertain(m, own) })
+			own := partOf(l, m.GetLosses())
+			return own != nil && v.IsCertain(m, own)
 		})
 }
 

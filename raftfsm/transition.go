@@ -85,6 +85,8 @@ func (tx *txn) moveShare(t *raftv1.ShareTransition) bool {
 		return tx.changeMirror(t)
 	case t.GetVoidLossEpoch() != 0:
 		return tx.voidLoss(t)
+	case t.GetStateLossEpoch() != 0:
+		return tx.stateLoss(t)
 	}
 	s, ok := tx.s.Share(t.GetId())
 	pending := s.GetPendingSizeGib()

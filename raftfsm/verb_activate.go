@@ -229,7 +229,7 @@ func (tx *txn) transferOwnership(s *tarnv1.Share, head uint64, notice *tarnv1.Us
 	tx.nextEpoch(f, head)
 	dropDecidedUnknown(f)
 	keep := tx.s.minVersion > baseVersion && s.GetExtraSpecs()[extraspec.FsidOnLossKey] == fsidKeep
-	if own != nil && !NothingLost(own) && !keep {
+	if own != nil && !NothingLost(own) && !own.GetAfterCleanStop() && !keep {
 		f.FsidEpoch = f.GetEpoch()
 	}
 	// Every host applies the access rules again, because their effect depends on the replica's role.

@@ -54,6 +54,7 @@ const (
 	// Version14 adds tarn:anonuid, tarn:anongid and tarn:inherit_access, and a member's own values of extraspec.AccessKeys.
 	// A forced promotion to one instant gives the members the names and paths of that instant.
 	// It states the losses of a discarded log, and gives its retention policies a grace period.
+	// It adds unchecked losses, and a group's loss begins with the earliest of its members'.
 	Version14 = 14
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version14
@@ -74,7 +75,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesAccessSpecs(cmd) {
+	if usesAccessSpecs(cmd) || usesCleanStop(cmd) {
 		return Version14
 	}
 	if cmd.GetRemoveHost().GetAttested() || cmd.GetCommitSeal().GetAhead() ||

@@ -28,6 +28,8 @@ type Source interface {
 type HeadFeed interface {
 	// Follow calls notify after each change, until the Following is stopped.
 	Follow(src *tarnv1.Source, notify func()) *stream.Following
+	// Stopped returns the announcement with which a share's source has ended, or nil.
+	Stopped(shareID string) *tarnv1.CleanStop
 }
 
 // Config configures a Worker. All fields are required unless they are marked as optional.

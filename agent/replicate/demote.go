@@ -57,3 +57,15 @@ func (w *Worker) readLog(ctx context.Context) error {
 	w.s.f.ds = &d
 	return nil
 }
+
+// closed reports whether an active replica takes no writes, and has none in its intent log.
+func (s *state) closed() bool {
+	return s.f.ds != nil && s.kind() == "" && !s.lease && !s.open() && s.f.ds.ReadOnly && s.opened
+}
+
+// Closed reports whether the next snapshot of an active replica has all its writes. Any goroutine may call it.
+func (w *Worker) Closed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.view.closed
+}

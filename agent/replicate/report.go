@@ -26,7 +26,7 @@ func (w *Worker) report() {
 	w.view.listable, w.view.head, w.view.flags = w.listable(), zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
 	w.noteLagHead()
-	w.view.mayLeaveSite = w.s.source.mayLeaveSite
+	w.view.mayLeaveSite, w.view.closed = w.s.source.mayLeaveSite, w.s.closed()
 	w.view.earlier, w.view.quota = w.s.f.earlier, w.s.f.ds != nil && w.s.f.ds.Quota > 0
 	if w.s.a.GetListStates() {
 		w.mu.Unlock() // retention reads the view
@@ -75,6 +75,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
 	r.History.WaitingStates = int32(w.upkeep.waiting)
 	r.DatasetGuid = uint64(w.s.placed().GUID)
+	r.Unsurveyed = w.s.following() && w.s.a.GetTree() != nil && w.surveyedIn.Load() != w.s.a.GetEpoch() // read first, as it is stored last
 	r.Rejoined = f.received.Lasting() && !f.received.Unbroken() && (w.s.a.GetTree() == nil || w.onlyMembersIn.Load() == w.s.a.GetEpoch())
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(w.s.completeUntil(n))

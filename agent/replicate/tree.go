@@ -104,10 +104,12 @@ func (w *Worker) SeeTree(survey *tarnv1.TreeSurvey, epoch uint64, preparing stri
 
 // SeeOnlyMembers tells the worker of a group's copy whether all datasets of its tree were members or excluded in an epoch.
 func (w *Worker) SeeOnlyMembers(only bool, epoch uint64) {
-	if !only {
-		epoch = 0
+	if only {
+		w.onlyMembersIn.Store(epoch)
+	} else {
+		w.onlyMembersIn.Store(0)
 	}
-	w.onlyMembersIn.Store(epoch)
+	w.surveyedIn.Store(epoch)
 	w.poke()
 }
 

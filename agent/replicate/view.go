@@ -30,6 +30,7 @@ type view struct {
 	listable     *zfs.History // see Worker.listable
 	flags        string       // of the streams by which the dataset was received
 	own          bool         // the dataset exists, and has the replica's marks
+	closed       bool         // see state.closed
 	mayLeaveSite bool         // see sourceChecks
 }
 

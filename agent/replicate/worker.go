@@ -34,8 +34,9 @@ type Worker struct {
 	catalog catalog.Catalog
 	tree    atomic.Pointer[surveyed]
 	// onlyMembersIn is the epoch in which a former owner's tree had no dataset that is left out of the group.
-	onlyMembersIn   atomic.Uint64
-	uncopiedMembers atomic.Pointer[asof.Journal]
+	// surveyedIn is the epoch in which that was last examined.
+	onlyMembersIn, surveyedIn atomic.Uint64
+	uncopiedMembers           atomic.Pointer[asof.Journal]
 	// until is state.lastToSend as of the present step.
 	until        atomic.Uint64
 	waitsForTurn atomic.Bool
@@ -233,6 +234,9 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 	r := proto.CloneOf(v.report)
 	if v.pull != nil {
 		r.Transfer = v.pull.Progress()
+	}
+	if r.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE {
+		r.SourceStop = w.cfg.Feed.Stopped(w.cfg.ShareID)
 	}
 	switch r.GetObservedRole() {
 	case tarnv1.Role_ROLE_SECONDARY:

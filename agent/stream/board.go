@@ -37,6 +37,7 @@ type Head struct {
 
 	properties uint64 // Properties.Serial; set by the Board
 	rollCall   uint64 // set by the Board
+	stoppedBy  string // set by Board.Stop
 }
 
 // Board publishes the Head of each source replica on this host. Receivers wait for changes to it by
@@ -49,6 +50,7 @@ type Board struct {
 	entries    map[string]*posted   // by replica
 	dropped    map[string]uint64    // by peer: the generation at which a head was last withdrawn from it
 	told       map[string]time.Time // by peer: when it last got an answer that covered all its heads
+	heard      map[string]uint64    // by peer: the generation that its last poll has confirmed
 	changed    chan struct{}
 	properties map[string]Properties // by replica
 }
@@ -62,7 +64,7 @@ type posted struct {
 func NewBoard() *Board {
 	return &Board{
 		boot: rand.Uint64() | 1, entries: map[string]*posted{}, dropped: map[string]uint64{},
-		told: map[string]time.Time{}, changed: make(chan struct{}), properties: map[string]Properties{},
+		told: map[string]time.Time{}, heard: map[string]uint64{}, changed: make(chan struct{}), properties: map[string]Properties{},
 	}
 }
 
@@ -77,6 +79,9 @@ func (b *Board) Publish(heads ...Head) {
 		old, ok := b.entries[h.Replica]
 		if ok {
 			h.rollCall = old.head.rollCall
+		}
+		if ok && h.GUID == old.head.GUID && h.Epoch == old.head.Epoch && h.Dirty == 0 {
+			h.stoppedBy = old.head.stoppedBy
 		}
 		if ok && sameHead(old.head, h) {
 			old.head = h
@@ -138,7 +143,7 @@ func (b *Board) wakeLocked() {
 
 func sameHead(a, b Head) bool {
 	return a.GUID == b.GUID && a.Epoch == b.Epoch && a.Frozen == b.Frozen && a.Share == b.Share && slices.Equal(a.Peers, b.Peers) &&
-		maps.Equal(a.Resynced, b.Resynced)
+		maps.Equal(a.Resynced, b.Resynced) && a.stoppedBy == b.stoppedBy
 }
 
 // These constants throttle complete answers. After a board with at least manyHeads heads has sent a
@@ -156,6 +161,9 @@ func (b *Board) answer(peer string, req headsBody, now time.Time) (a headsAnswer
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	unknown := req.Boot != b.boot || req.Since > b.generation
+	if !unknown {
+		b.heard[peer] = req.Since
+	}
 	rest := min(time.Duration(len(b.entries))*restPerHead, longestRest)
 	if len(b.entries) >= manyHeads && !unknown && now.Sub(b.told[peer]) < rest {
 		a = b.briefAnswer(peer, req.Since, now)
@@ -232,7 +240,7 @@ func (b *Board) stepBytes(replica string, base, to zfs.GUID) int64 {
 func (h Head) wire(now time.Time) wireHead {
 	w := wireHead{
 		Share: h.Share, Replica: h.Replica, Epoch: h.Epoch, GUID: h.GUID, Created: h.Created, Age: -1, Dirty: h.Dirty, Resynced: h.Resynced,
-		Properties: h.properties, RollCall: h.rollCall,
+		Properties: h.properties, RollCall: h.rollCall, StoppedBy: h.stoppedBy,
 	}
 	switch {
 	case h.Frozen:

@@ -49,6 +49,7 @@ type Feed struct {
 
 	mu    sync.Mutex
 	hosts map[string]*hostFeed
+	stops stops
 	wake  chan struct{} // signals Run that a host may need a polling goroutine
 }
 
@@ -74,7 +75,7 @@ func NewFeed(cfg FeedConfig) (*Feed, error) {
 	if cfg.Client == nil || cfg.Logger == nil {
 		return nil, fmt.Errorf("feed needs client and logger: %w", zfs.ErrInvalid)
 	}
-	return &Feed{cfg: cfg, hosts: map[string]*hostFeed{}, wake: make(chan struct{}, 1)}, nil
+	return &Feed{cfg: cfg, hosts: map[string]*hostFeed{}, stops: newStops(), wake: make(chan struct{}, 1)}, nil
 }
 
 // Follow subscribes to a source replica, whose head may already be known. notify is called, with no
@@ -208,6 +209,7 @@ func (f *Feed) dispatch(host string, a headsAnswer, begun, now time.Time) {
 	var woken []*Following
 	f.mu.Lock()
 	h := f.hosts[host]
+	f.stops.take(host, a)
 	h.rtt = max(0, now.Sub(begun)-time.Duration(a.Held))
 	for _, replica := range h.take(a, now.Add(-h.rtt)) {
 		woken = slices.AppendSeq(woken, maps.Keys(h.followers[replica]))

@@ -193,6 +193,9 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(headerRollCall) == "" {
 			a.Heads[i].RollCall = 0
 		}
+		if r.Header.Get(headerStop) == "" {
+			a.Heads[i].StoppedBy = ""
+		}
 	}
 	a.Held = int64(time.Since(begun))
 	w.Header().Set("Content-Type", "application/json")

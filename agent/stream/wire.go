@@ -36,6 +36,8 @@ const (
 	headerProperties = "Tarn-Properties"
 	// headerRollCall announces the same for wireHead.RollCall.
 	headerRollCall = "Tarn-Roll-Call"
+	// headerStop announces the same for wireHead.StoppedBy.
+	headerStop = "Tarn-Stop"
 	// headerTicket announces the same for headsAnswer.Ticket.
 	headerTicket = "Tarn-Ticket"
 	// headerUnfit carries an Unfit in a pull. Older sources reject unknown fields in the body.
@@ -181,6 +183,8 @@ type wireHead struct {
 	Properties uint64 `json:"properties,omitempty"`
 	// RollCall changes with each Board.CallRoll. It is sent only to clients that set headerRollCall.
 	RollCall uint64 `json:"roll_call,omitempty"`
+	// StoppedBy is the session of Board.Stop. It is sent only to clients that set headerStop.
+	StoppedBy string `json:"stopped_by,omitempty"`
 }
 
 func decodeHeadsAnswer(r io.Reader) (headsAnswer, error) {

@@ -28,6 +28,9 @@ func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Shar
 			}
 			for _, l := range out.GetLosses() {
 				l.DivergentCopy = copySummary(l.GetDivergentCopy())
+				for _, m := range l.GetMembers() {
+					m.DivergentCopy = copySummary(m.GetDivergentCopy())
+				}
 			}
 			for _, second := range []*tarnv1.SecondConsent{f.GetSecond(), f.GetPreparing().GetSecond()} {
 				if second != nil {

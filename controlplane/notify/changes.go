@@ -160,13 +160,13 @@ func (c *changes) addFailovers(v *raftfsm.View, seq uint64) {
 		}
 		s, _ := v.Share(rec.GetShareId())
 		reports := []*tarnv1.LossReport{s.GetFencing().GetLoss()} // a planned promotion has none
-		for _, l := range s.GetLosses() {
+		for _, l := range slices.Concat(s.GetLosses(), s.GetUncheckedLosses()) {
 			reports = append(reports, l.GetReport())
 		}
 		i := slices.IndexFunc(reports, func(l *tarnv1.LossReport) bool { return l.GetEpochTo() == rec.GetNewEpoch() })
 		switch {
 		case i < 0 || reports[i] == nil:
-		case raftfsm.NothingLost(reports[i]):
+		case raftfsm.NothingLost(reports[i]), reports[i].GetAfterCleanStop():
 			c.failovers = append(c.failovers, failover(v, s, rec, reports[i]))
 		default:
 			c.failovers = slices.Insert(c.failovers, c.losses, failover(v, s, rec, reports[i]))
@@ -183,17 +183,28 @@ func failover(v *raftfsm.View, s *tarnv1.Share, rec *tarnv1.AuditRecord, loss *t
 			text += " to " + h.GetName()
 		}
 	}
+	text += ": " + lossText(loss)
+	loss = proto.CloneOf(loss)
+	loss.LostSnapshots = nil
+	return &tarnv1.Failover{
+		Share: shortResource(&tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_SHARE, Id: s.GetId(), Name: s.GetName(), ProjectId: s.GetProjectId()}),
+		At:    rec.GetAt(), Loss: loss, Text: line(text, maxText), Command: "tarn share show " + s.GetId(),
+	}
+}
+
+func lossText(loss *tarnv1.LossReport) string {
 	fate := "may be lost"
 	if loss.GetBound() == "exact" {
 		fate = "are lost"
 	}
+	text := "writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " " + fate
 	switch {
 	case raftfsm.NothingLost(loss):
-		text += ": nothing was lost"
+		return "nothing was lost"
+	case loss.GetAfterCleanStop():
+		return "the former host had stopped cleanly, and the copy has all its writes up to then"
 	case loss.GetKeptCreatedAt() == nil:
-		text += ": writes that had not reached the copy " + fate
-	default:
-		text += ": writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " " + fate
+		text = "writes that had not reached the copy " + fate
 	}
 	if loss.GetMember() != "" {
 		text += " in its member " + quoted(loss.GetMember()) + ", which has lost most"
@@ -201,13 +212,5 @@ func failover(v *raftfsm.View, s *tarnv1.Share, rec *tarnv1.AuditRecord, loss *t
 	if n := len(loss.GetLostSnapshots()); n > 0 {
 		text += fmt.Sprintf(", and %d of the users' snapshots", n)
 	}
-	if !raftfsm.NothingLost(loss) {
-		text += "; the former host puts them aside when it is back"
-	}
-	loss = proto.CloneOf(loss)
-	loss.LostSnapshots = nil
-	return &tarnv1.Failover{
-		Share: shortResource(&tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_SHARE, Id: s.GetId(), Name: s.GetName(), ProjectId: s.GetProjectId()}),
-		At:    rec.GetAt(), Loss: loss, Text: line(text, maxText), Command: "tarn share show " + s.GetId(),
-	}
+	return text + "; the former host puts them aside when it is back"
 }

@@ -239,6 +239,7 @@ func (r *round) share(share *tarnv1.Share) {
 	r.stepPromotion(s)
 	r.stepMirror(s)
 	r.voidLosses(s)
+	r.checkLosses(s)
 	r.expire(s)
 	r.finishGivenUp(s)
 	r.checkRemovals(s)

@@ -43,6 +43,9 @@ func (f Forecast) describeLoss() string {
 	if f.Loss == nil {
 		return "what the replica does not have, which is not known"
 	}
+	if f.Loss.GetAfterCleanStop() {
+		return display.NoKnownLoss
+	}
 	text := "at most the last " + roundUp(f.BeforeSilence(), 100*time.Millisecond).String() + " before that and what was written since"
 	if f.Loss.GetLastContact() == nil && f.Loss.GetKeptCreatedAt() != nil { // this leader does not know when the host fell silent
 		text = "what was written after " + f.Loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339)

@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -119,32 +116,6 @@ func Epoch(r *tarnv1.AuditRecord) string {
 	return fmt.Sprintf("%d → %d", r.GetOldEpoch(), r.GetNewEpoch())
 }
 
-// Loss describes the writes that a forced promotion lost, and where they are kept.
-func Loss(l *tarnv1.Loss) string {
-	report := l.GetReport()
-	text := fmt.Sprintf("%s, epoch %d: what was written after %s", Stamp(l.GetAt()), report.GetEpochTo(), Stamp(report.GetKeptCreatedAt()))
-	if l.GetDiscarded() {
-		text += " under a takeover that was discarded"
-	}
-	if report.GetMember() != "" {
-		text += fmt.Sprintf(" in the member %q", report.GetMember())
-	}
-	if n := len(report.GetLostSnapshots()); n > 0 {
-		text += fmt.Sprintf(", and %d snapshots of users", n)
-	}
-	if off := OffInstant(report); off != "" {
-		text += " (" + off + ")"
-	}
-	switch d := l.GetDivergentCopy(); {
-	case d == nil:
-		return text + " may be lost; replica " + l.GetReplicaId() + " has any such writes, and puts them aside when its host is back; if it is deleted before, `tarn host orphans list` has them"
-	case d.GetGuid() == 0: // the GUID is hidden from project members
-		return text + "; it is kept aside, and an operator can read it"
-	default:
-		return text + fmt.Sprintf("; it is kept aside: tarn replica divergent show %d", d.GetGuid())
-	}
-}
-
 // AdminState returns the state that operators have given a host.
 func AdminState(h *tarnv1.Host) string {
 	switch state := Enum(h.GetAdminState()); {
@@ -250,45 +221,6 @@ func Event(e *tarnv1.Event) string {
 // its reserve.
 func NearlyFull(p *tarnv1.Pool, free, total float64) bool {
 	return free < total*float64(max(10, p.GetReservedPercentage()))/100
-}
-
-// FailoverLoss describes the writes that a forced promotion would lose: those of the time behind
-// before the last contact. It returns "" if the loss is unknown.
-func FailoverLoss(behind *durationpb.Duration, loss *tarnv1.LossReport) string {
-	if loss == nil {
-		return ""
-	}
-	text := "the last " + Duration(behind)
-	if loss.GetLastContact() == nil { // the host may have been off for most of that time
-		text = "what was written after " + Stamp(loss.GetKeptCreatedAt())
-	}
-	if n := len(loss.GetLostSnapshots()); n > 0 {
-		text += ", " + Plural(n, "snapshot")
-	}
-	return text + MembersApart(loss)
-}
-
-// MembersApart returns a remark in brackets on how the members of a group fit together after a forced promotion, or "".
-func MembersApart(loss *tarnv1.LossReport) string {
-	switch apart := loss.GetMembersApart(); {
-	case len(loss.GetMembersOffInstant()) > 0:
-		return " (" + OffInstant(loss) + ")"
-	case loss.GetOneInstant():
-		return " (members of one instant)"
-	case apart == nil:
-		return ""
-	case apart.AsDuration() < time.Second:
-		return " (members less than 1s apart)"
-	}
-	return " (members about " + Duration(loss.GetMembersApart()) + " apart)"
-}
-
-// OffInstant names the members for which a group with tarn:one_instant is not of one instant. It returns "" if there are none.
-func OffInstant(loss *tarnv1.LossReport) string {
-	if len(loss.GetMembersOffInstant()) == 0 {
-		return ""
-	}
-	return "no common instant: the copy lacks " + strings.Join(loss.GetMembersOffInstant(), ", ") + ", or has another name or time for it"
 }
 
 // PromotionStep describes a step of a promotion.

@@ -98,7 +98,7 @@ const onlyUpgradeDue = "tarn check | grep 'WARNING - the cluster stays at comman
 // release, and gets the shares back.
 func (s *site) takeoverFromLastRelease() {
 	const unmountAll = "for dir in /mnt/*; do ! mountpoint -q $dir || umount -R $dir; done"
-	s.setHandlesOnLoss("keep") // by default, every takeover gives the clients stale handles
+	s.setHandlesOnLoss("keep") // the last release announces no clean stop, so the clients would get stale handles
 	s.sh(client, unmountAll)
 	s.sh(s2, printKey+" | zfs load-key tank/srv/ann")
 	s.until(s2, "! tarn share show srv | grep 'has no key' && { tarn check || "+onlyUpgradeDue+"; }")
@@ -109,7 +109,7 @@ func (s *site) takeoverFromLastRelease() {
 	s.do("on", string(s1))
 	s.until(s1, "zfs get -H keystatus tank/srv/ann | grep -w available || zfs load-key tank/srv/ann </root/key")
 	s.until(s2, "test $(tarn replica list | grep -c 'in_sync.* s1@') -ge 2")
-	// After a boot ZFS counts a few KiB as written, so a loss can be stated. w.end proves that there is none.
+	// After a boot the last release takes ZFS's bookkeeping for writes, so a loss can be stated. w.end proves that there is none.
 	s.until(s2, onlyUpgradeDue+` || for share in home srv; do
 		tarn share acknowledge-loss $share; tarn replica divergent purge $share --reason checked --yes; false; done`)
 	s.until(s2, "tarn promote home --to s1")

@@ -84,6 +84,7 @@ var suites = []suite{
 	onHost("schedules", step{packages: "./agent/gluster", run: "TestHostsFailInAnyOrder", flags: "-parallel 3 -timeout 1h", args: "-schedules 100"}),
 	servers("clients", "TestClientsWait"),
 	servers("upgrade", "TestUpgrade"),
+	servers("shutdown", "TestCleanShutdown"),
 	servers("tree", "TestTree"),
 	servers("containers", "TestContainers"),
 	servers("exports", "TestExports"),

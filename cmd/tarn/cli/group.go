@@ -131,12 +131,16 @@ func printMemberLosses(w io.Writer, members []*tarnv1.Share) {
 		if len(losses) == 0 || m.GetTree().GetContainer() {
 			continue
 		}
-		if last := losses[len(losses)-1].GetReport(); last.GetMember() != "" {
+		last, aside := losses[len(losses)-1].GetReport(), losses[len(losses)-1].GetDivergentCopy()
+		if last.GetMember() != "" {
 			fmt.Fprintf(w, "lost: %s has lost most\n", command.Printable(last.GetMember()))
 		} else if last.GetEpochTo() == m.GetFencing().GetEpoch() {
 			ages = append(ages, last.GetKeptAge().AsDuration())
-			fmt.Fprintf(w, "lost: %s goes on from its snapshot of %s, and lacks up to %s of writes\n",
+			fmt.Fprintf(w, "lost: %s goes on from its state of %s, and lacks up to %s of writes\n",
 				command.Printable(m.GetName()), stampText(last.GetKeptCreatedAt()), command.ShortDuration(last.GetKeptAge().AsDuration()))
+		}
+		if aside != nil {
+			fmt.Fprintf(w, "lost: the writes to %s are %s\n", command.Printable(m.GetName()), display.KeptAside(aside))
 		}
 	}
 	if len(ages) > 1 {

@@ -135,7 +135,9 @@ func (c *promoteCmd) plannedSteps(old string) []string {
 }
 
 func (c *promoteCmd) forcedSteps(old string, silent *tarnv1.OwnerSilent, s *tarnv1.Share) (steps []string) {
-	if loss := failoverLoss(silent); loss != "" {
+	if silent.GetLoss().GetAfterCleanStop() {
+		steps = append(steps, old+" has stopped cleanly, and the copy has all its writes, unless it has served again unheard")
+	} else if loss := failoverLoss(silent); loss != "" {
 		steps = append(steps, "it loses at most "+loss+", and any writes that "+old+" has taken since its last contact")
 	} else {
 		steps = append(steps, "the writes that "+old+" cannot send any more are lost")

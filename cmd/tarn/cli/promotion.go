@@ -106,6 +106,10 @@ func printLoss(w io.Writer, op *tarnv1.Promotion) {
 	if loss == nil || op.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
 		return
 	}
+	if loss.GetAfterCleanStop() {
+		fmt.Fprintln(w, "kept: everything up to the clean stop of the old active replica; when its host is back, tarn checks that it has not served since")
+		return
+	}
 	from := "snapshot " + guidText(loss.GetKeptGuid())
 	if loss.GetMember() != "" {
 		from = "in " + command.Printable(loss.GetMember()) + ", the member that has lost most"

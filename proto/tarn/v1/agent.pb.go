@@ -3928,9 +3928,13 @@ type ReplicaReport struct {
 	// With Assignment.one_instant: the head and the lag are those of the newest round that the members on this pool share.
 	AtInstant bool `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
 	// Digests of the members and names that the owner's tree had in that round, and in this replica's newest; 0 if unknown.
-	InstantShape  uint32            `protobuf:"varint,630,opt,name=instant_shape,json=instantShape,proto3" json:"instant_shape,omitempty"`
-	NewestShape   uint32            `protobuf:"varint,631,opt,name=newest_shape,json=newestShape,proto3" json:"newest_shape,omitempty"`
-	Encryption    ReplicaEncryption `protobuf:"varint,541,opt,name=encryption,proto3,enum=tarn.v1.ReplicaEncryption" json:"encryption,omitempty"`
+	InstantShape uint32            `protobuf:"varint,630,opt,name=instant_shape,json=instantShape,proto3" json:"instant_shape,omitempty"`
+	NewestShape  uint32            `protobuf:"varint,631,opt,name=newest_shape,json=newestShape,proto3" json:"newest_shape,omitempty"`
+	Encryption   ReplicaEncryption `protobuf:"varint,541,opt,name=encryption,proto3,enum=tarn.v1.ReplicaEncryption" json:"encryption,omitempty"`
+	// Set if the last word of the source's host was that it stops.
+	SourceStop *CleanStop `protobuf:"bytes,570,opt,name=source_stop,json=sourceStop,proto3" json:"source_stop,omitempty"`
+	// The root of a tree has not been surveyed in this epoch, so rejoined may yet become true.
+	Unsurveyed    bool `protobuf:"varint,571,opt,name=unsurveyed,proto3" json:"unsurveyed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4329,6 +4333,83 @@ func (x *ReplicaReport) GetEncryption() ReplicaEncryption {
 	return ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED
 }
 
+func (x *ReplicaReport) GetSourceStop() *CleanStop {
+	if x != nil {
+		return x.SourceStop
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetUnsurveyed() bool {
+	if x != nil {
+		return x.Unsurveyed
+	}
+	return false
+}
+
+// CleanStop says that an agent has ended with all writes of an active replica in one snapshot. A later agent may have
+// served the share again.
+type CleanStop struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Epoch    uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	HeadGuid uint64                 `protobuf:"fixed64,2,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
+	// The session of the agent that has ended.
+	SessionId     string `protobuf:"bytes,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CleanStop) Reset() {
+	*x = CleanStop{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CleanStop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CleanStop) ProtoMessage() {}
+
+func (x *CleanStop) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CleanStop.ProtoReflect.Descriptor instead.
+func (*CleanStop) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *CleanStop) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *CleanStop) GetHeadGuid() uint64 {
+	if x != nil {
+		return x.HeadGuid
+	}
+	return 0
+}
+
+func (x *CleanStop) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
 // SnapshotList is a replica's part in the proof that a removal loses nothing.
 type SnapshotList struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4356,7 +4437,7 @@ type SnapshotList struct {
 
 func (x *SnapshotList) Reset() {
 	*x = SnapshotList{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +4449,7 @@ func (x *SnapshotList) String() string {
 func (*SnapshotList) ProtoMessage() {}
 
 func (x *SnapshotList) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +4462,7 @@ func (x *SnapshotList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotList.ProtoReflect.Descriptor instead.
 func (*SnapshotList) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SnapshotList) GetSnapshots() []*ListedSnapshot {
@@ -4466,7 +4547,7 @@ type ListedSnapshot struct {
 
 func (x *ListedSnapshot) Reset() {
 	*x = ListedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4478,7 +4559,7 @@ func (x *ListedSnapshot) String() string {
 func (*ListedSnapshot) ProtoMessage() {}
 
 func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4491,7 +4572,7 @@ func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedSnapshot.ProtoReflect.Descriptor instead.
 func (*ListedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListedSnapshot) GetGuid() uint64 {
@@ -4565,7 +4646,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4577,7 +4658,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4590,7 +4671,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MirrorReport) GetRevision() uint64 {
@@ -4671,7 +4752,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4683,7 +4764,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4696,7 +4777,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Backlog) GetReplicaId() string {
@@ -4746,7 +4827,7 @@ type EarlyPruning struct {
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +4839,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +4852,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -4854,7 +4935,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +4947,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +4960,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *InUse) GetOpId() string {
@@ -4923,7 +5004,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4935,7 +5016,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4948,7 +5029,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -4996,7 +5077,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5008,7 +5089,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5021,7 +5102,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -5090,7 +5171,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5102,7 +5183,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5115,7 +5196,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -5175,7 +5256,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5268,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5281,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -5270,7 +5351,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5282,7 +5363,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5376,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -5365,7 +5446,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5377,7 +5458,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5390,7 +5471,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -5478,7 +5559,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5490,7 +5571,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5503,7 +5584,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Endpoint) GetId() string {
@@ -5582,7 +5663,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5594,7 +5675,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5607,7 +5688,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Connections) GetShareId() string {
@@ -5635,7 +5716,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +5728,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +5741,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Place) GetDataset() string {
@@ -5691,7 +5772,7 @@ type CopiesQuestion struct {
 
 func (x *CopiesQuestion) Reset() {
 	*x = CopiesQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5703,7 +5784,7 @@ func (x *CopiesQuestion) String() string {
 func (*CopiesQuestion) ProtoMessage() {}
 
 func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5716,7 +5797,7 @@ func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesQuestion.ProtoReflect.Descriptor instead.
 func (*CopiesQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CopiesQuestion) GetPool() string {
@@ -5751,7 +5832,7 @@ type CopiesAnswer struct {
 
 func (x *CopiesAnswer) Reset() {
 	*x = CopiesAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +5844,7 @@ func (x *CopiesAnswer) String() string {
 func (*CopiesAnswer) ProtoMessage() {}
 
 func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5857,7 @@ func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesAnswer.ProtoReflect.Descriptor instead.
 func (*CopiesAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CopiesAnswer) GetCopies() []*StoredCopy {
@@ -5842,7 +5923,7 @@ type StoredCopy struct {
 
 func (x *StoredCopy) Reset() {
 	*x = StoredCopy{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5854,7 +5935,7 @@ func (x *StoredCopy) String() string {
 func (*StoredCopy) ProtoMessage() {}
 
 func (x *StoredCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +5948,7 @@ func (x *StoredCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredCopy.ProtoReflect.Descriptor instead.
 func (*StoredCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StoredCopy) GetDataset() string {
@@ -6075,7 +6156,7 @@ type PledgeTerms struct {
 
 func (x *PledgeTerms) Reset() {
 	*x = PledgeTerms{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6087,7 +6168,7 @@ func (x *PledgeTerms) String() string {
 func (*PledgeTerms) ProtoMessage() {}
 
 func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6100,7 +6181,7 @@ func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeTerms.ProtoReflect.Descriptor instead.
 func (*PledgeTerms) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PledgeTerms) GetVersion() string {
@@ -6144,7 +6225,7 @@ type PledgeOrder struct {
 
 func (x *PledgeOrder) Reset() {
 	*x = PledgeOrder{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[56]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6156,7 +6237,7 @@ func (x *PledgeOrder) String() string {
 func (*PledgeOrder) ProtoMessage() {}
 
 func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[56]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6169,7 +6250,7 @@ func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeOrder.ProtoReflect.Descriptor instead.
 func (*PledgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PledgeOrder) GetVersion() string {
@@ -6213,7 +6294,7 @@ type PledgeReport struct {
 
 func (x *PledgeReport) Reset() {
 	*x = PledgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[57]
+	mi := &file_tarn_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6225,7 +6306,7 @@ func (x *PledgeReport) String() string {
 func (*PledgeReport) ProtoMessage() {}
 
 func (x *PledgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[57]
+	mi := &file_tarn_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6238,7 +6319,7 @@ func (x *PledgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeReport.ProtoReflect.Descriptor instead.
 func (*PledgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *PledgeReport) GetVersions() []string {
@@ -6618,7 +6699,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xa1\x11\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xf8\x11\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6682,7 +6763,17 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\fnewest_shape\x18\xf7\x04 \x01(\rR\vnewestShape\x12;\n" +
 	"\n" +
 	"encryption\x18\x9d\x04 \x01(\x0e2\x1a.tarn.v1.ReplicaEncryptionR\n" +
-	"encryption\"\xc4\x03\n" +
+	"encryption\x124\n" +
+	"\vsource_stop\x18\xba\x04 \x01(\v2\x12.tarn.v1.CleanStopR\n" +
+	"sourceStop\x12\x1f\n" +
+	"\n" +
+	"unsurveyed\x18\xbb\x04 \x01(\bR\n" +
+	"unsurveyed\"]\n" +
+	"\tCleanStop\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
+	"\thead_guid\x18\x02 \x01(\x06R\bheadGuid\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x03 \x01(\tR\tsessionId\"\xc4\x03\n" +
 	"\fSnapshotList\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.tarn.v1.ListedSnapshotR\tsnapshots\x12\x1c\n" +
 	"\tbookmarks\x18\x02 \x03(\x06R\tbookmarks\x12<\n" +
@@ -6901,7 +6992,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(Squash)(0),                   // 1: tarn.v1.Squash
@@ -6943,238 +7034,240 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*PoolReport)(nil),            // 37: tarn.v1.PoolReport
 	(*SpaceShortage)(nil),         // 38: tarn.v1.SpaceShortage
 	(*ReplicaReport)(nil),         // 39: tarn.v1.ReplicaReport
-	(*SnapshotList)(nil),          // 40: tarn.v1.SnapshotList
-	(*ListedSnapshot)(nil),        // 41: tarn.v1.ListedSnapshot
-	(*MirrorReport)(nil),          // 42: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 43: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 44: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 45: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 46: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 47: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 48: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 49: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 50: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 51: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 52: tarn.v1.Endpoint
-	(*Connections)(nil),           // 53: tarn.v1.Connections
-	(*Place)(nil),                 // 54: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 55: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 56: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 57: tarn.v1.StoredCopy
-	(*PledgeTerms)(nil),           // 58: tarn.v1.PledgeTerms
-	(*PledgeOrder)(nil),           // 59: tarn.v1.PledgeOrder
-	(*PledgeReport)(nil),          // 60: tarn.v1.PledgeReport
-	nil,                           // 61: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 62: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 63: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 64: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 65: tarn.v1.PurgeOrder
-	(Role)(0),                     // 66: tarn.v1.Role
-	(*LineageEntry)(nil),          // 67: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 68: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 69: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 70: tarn.v1.Mirror
-	(*Tree)(nil),                  // 71: tarn.v1.Tree
-	(*Offsite)(nil),               // 72: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 73: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 74: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 75: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 76: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 77: tarn.v1.Pin
-	(AccessLevel)(0),              // 78: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 79: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 80: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 81: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 82: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 83: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 84: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 85: tarn.v1.DiskTrouble
-	(*ReplicaWays)(nil),           // 86: tarn.v1.ReplicaWays
-	(*GossipOrders)(nil),          // 87: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 88: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 89: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 90: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 91: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 92: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 93: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 94: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 95: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 96: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 97: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 98: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 99: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 100: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 101: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 102: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 103: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 104: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 105: tarn.v1.StateList
+	(*CleanStop)(nil),             // 40: tarn.v1.CleanStop
+	(*SnapshotList)(nil),          // 41: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 42: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 43: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 44: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 45: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 46: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 47: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 48: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 49: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 50: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 51: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 52: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 53: tarn.v1.Endpoint
+	(*Connections)(nil),           // 54: tarn.v1.Connections
+	(*Place)(nil),                 // 55: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 56: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 57: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 58: tarn.v1.StoredCopy
+	(*PledgeTerms)(nil),           // 59: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 60: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 61: tarn.v1.PledgeReport
+	nil,                           // 62: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 63: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 64: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 65: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 66: tarn.v1.PurgeOrder
+	(Role)(0),                     // 67: tarn.v1.Role
+	(*LineageEntry)(nil),          // 68: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 69: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 70: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 71: tarn.v1.Mirror
+	(*Tree)(nil),                  // 72: tarn.v1.Tree
+	(*Offsite)(nil),               // 73: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 74: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 75: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 76: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 77: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 78: tarn.v1.Pin
+	(AccessLevel)(0),              // 79: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 80: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 81: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 82: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 83: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 84: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 85: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 86: tarn.v1.DiskTrouble
+	(*ReplicaWays)(nil),           // 87: tarn.v1.ReplicaWays
+	(*GossipOrders)(nil),          // 88: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 89: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 90: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 91: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 92: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 93: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 94: tarn.v1.CheckRecoveryResponse
+	(*HistoryState)(nil),          // 95: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 96: tarn.v1.PoolIntegrity
+	(*TransferProgress)(nil),      // 97: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 98: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 99: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 100: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 101: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 102: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 103: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 104: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 105: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 106: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	63,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	63,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	64,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	64,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	8,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	64,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	65,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	11,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	65,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	66,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	66,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	67,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	14,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	15,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	17,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	17,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	18,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	64,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	64,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	65,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	65,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	20,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	67,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	68,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	16,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	68,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	69,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	69,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	70,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	13,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	70,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	71,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	72,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	73,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	74,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	71,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	72,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	73,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	74,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	75,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	75,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	76,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	77,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	76,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	77,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	78,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
 	12,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	59,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	73,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	60,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	74,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
 	15,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	69,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	73,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	70,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	74,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
 	14,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
 	19,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	1,   // 38: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	52,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	52,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	78,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	53,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	53,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	79,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
 	39,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
 	37,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	79,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	80,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
 	25,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	80,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	81,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	81,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	82,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	36,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	82,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	73,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	73,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	53,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	83,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	84,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	83,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	74,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	74,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	54,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	84,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	85,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
 	22,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	85,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	86,  // 57: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
-	73,  // 58: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	86,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	87,  // 57: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	74,  // 58: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
 	24,  // 59: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	87,  // 60: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	88,  // 60: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
 	8,   // 61: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	53,  // 62: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	73,  // 63: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	64,  // 64: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	54,  // 62: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	74,  // 63: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	65,  // 64: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
 	26,  // 65: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
 	33,  // 66: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
 	34,  // 67: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
 	35,  // 68: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
 	27,  // 69: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	55,  // 70: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	88,  // 71: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	56,  // 70: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	89,  // 71: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
 	29,  // 72: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
 	31,  // 73: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	89,  // 74: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	90,  // 75: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	91,  // 76: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	92,  // 77: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	90,  // 74: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	91,  // 75: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	92,  // 76: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	93,  // 77: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
 	28,  // 78: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	56,  // 79: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	93,  // 80: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	57,  // 79: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	94,  // 80: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
 	30,  // 81: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
 	32,  // 82: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	69,  // 83: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	73,  // 84: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	73,  // 85: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	94,  // 86: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	61,  // 87: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	71,  // 88: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	69,  // 89: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	69,  // 90: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	70,  // 83: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	74,  // 84: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	74,  // 85: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	95,  // 86: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	62,  // 87: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	72,  // 88: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	70,  // 89: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	70,  // 90: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
 	38,  // 91: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	95,  // 92: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	66,  // 93: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	73,  // 94: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	64,  // 95: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	96,  // 96: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	46,  // 97: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	97,  // 98: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	47,  // 99: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	98,  // 100: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	48,  // 101: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	48,  // 102: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	80,  // 103: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	99,  // 104: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	45,  // 105: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	100, // 106: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	44,  // 107: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	42,  // 108: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	54,  // 109: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	101, // 110: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	40,  // 111: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	60,  // 112: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	96,  // 92: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	67,  // 93: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	74,  // 94: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	65,  // 95: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	97,  // 96: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	47,  // 97: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	98,  // 98: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	48,  // 99: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	99,  // 100: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	49,  // 101: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	49,  // 102: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	81,  // 103: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	100, // 104: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	46,  // 105: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	101, // 106: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	45,  // 107: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	43,  // 108: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	55,  // 109: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	102, // 110: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	41,  // 111: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	61,  // 112: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
 	2,   // 113: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	41,  // 114: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	62,  // 115: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	43,  // 116: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	64,  // 117: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	73,  // 118: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	73,  // 119: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	73,  // 120: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	73,  // 121: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	73,  // 122: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 123: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	58,  // 124: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	50,  // 125: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	50,  // 126: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	64,  // 127: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	64,  // 128: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	64,  // 129: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	73,  // 130: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	57,  // 131: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	74,  // 132: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	73,  // 133: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	102, // 134: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	73,  // 135: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	73,  // 136: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	102, // 137: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	103, // 138: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	73,  // 139: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	73,  // 140: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	75,  // 141: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	104, // 142: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	73,  // 143: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	14,  // 144: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	64,  // 145: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	64,  // 146: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	40,  // 147: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	105, // 148: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 149: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 150: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 151: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	49,  // 152: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 153: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 154: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 155: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 156: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	51,  // 157: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 158: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	154, // [154:159] is the sub-list for method output_type
-	149, // [149:154] is the sub-list for method input_type
-	149, // [149:149] is the sub-list for extension type_name
-	149, // [149:149] is the sub-list for extension extendee
-	0,   // [0:149] is the sub-list for field type_name
+	40,  // 114: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	42,  // 115: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	63,  // 116: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	44,  // 117: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	65,  // 118: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	74,  // 119: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	74,  // 120: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	74,  // 121: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	74,  // 122: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	74,  // 123: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	51,  // 124: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	59,  // 125: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	51,  // 126: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	51,  // 127: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	65,  // 128: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	65,  // 129: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	65,  // 130: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	74,  // 131: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	58,  // 132: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	75,  // 133: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	74,  // 134: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	103, // 135: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	74,  // 136: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	74,  // 137: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	103, // 138: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	104, // 139: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	74,  // 140: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	74,  // 141: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	76,  // 142: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	105, // 143: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	74,  // 144: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	14,  // 145: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	65,  // 146: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	65,  // 147: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	41,  // 148: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	106, // 149: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 150: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 151: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 152: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	50,  // 153: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 154: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 155: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 156: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 157: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	52,  // 158: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 159: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	155, // [155:160] is the sub-list for method output_type
+	150, // [150:155] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7209,15 +7302,15 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Snapshots)(nil),
 		(*InquiryAnswer_Containers)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[39].OneofWrappers = []any{}
-	file_tarn_v1_agent_proto_msgTypes[43].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[40].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[44].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2274,6 +2274,9 @@ type Share struct {
 	// Data losses of forced promotions that have not been acknowledged yet (see AcknowledgeLoss). The
 	// newest 16, oldest first.
 	Losses []*Loss `protobuf:"bytes,120,rep,name=losses,proto3" json:"losses,omitempty"`
+	// Forced promotions with LossReport.after_clean_stop whose former owner is not back yet. They are no losses. One
+	// moves to losses if that replica returns with other writes, or can no longer show that it had none.
+	UncheckedLosses []*Loss `protobuf:"bytes,570,rep,name=unchecked_losses,json=uncheckedLosses,proto3" json:"unchecked_losses,omitempty"`
 	// Keys of extra_specs that this share overrides, including keys that were removed for it. Following
 	// the type leaves them unchanged.
 	OwnSpecKeys []string `protobuf:"bytes,160,rep,name=own_spec_keys,json=ownSpecKeys,proto3" json:"own_spec_keys,omitempty"`
@@ -2552,6 +2555,13 @@ func (x *Share) GetExtraSpecs() map[string]string {
 func (x *Share) GetLosses() []*Loss {
 	if x != nil {
 		return x.Losses
+	}
+	return nil
+}
+
+func (x *Share) GetUncheckedLosses() []*Loss {
+	if x != nil {
+		return x.UncheckedLosses
 	}
 	return nil
 }
@@ -4515,7 +4525,8 @@ type LossReport struct {
 	EpochFrom uint64                 `protobuf:"varint,1,opt,name=epoch_from,json=epochFrom,proto3" json:"epoch_from,omitempty"`
 	EpochTo   uint64                 `protobuf:"varint,2,opt,name=epoch_to,json=epochTo,proto3" json:"epoch_to,omitempty"`
 	KeptGuid  uint64                 `protobuf:"fixed64,3,opt,name=kept_guid,json=keptGuid,proto3" json:"kept_guid,omitempty"`
-	// When the kept snapshot was taken, by the former owner's clock.
+	// The time up to which the kept snapshot has all writes: when it was taken, or the later time at which the former
+	// owner's data were last known to equal it.
 	KeptCreatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=kept_created_at,json=keptCreatedAt,proto3" json:"kept_created_at,omitempty"`
 	// Age of the kept snapshot by the leader's clock when the failover was decided.
 	KeptAge       *durationpb.Duration `protobuf:"bytes,5,opt,name=kept_age,json=keptAge,proto3" json:"kept_age,omitempty"`
@@ -4533,8 +4544,11 @@ type LossReport struct {
 	// For a group with tarn:one_instant: up to 20 members, also former ones, that the copy does not have as they were at
 	// its instant. They have joined, left or been renamed, or share no round with the others.
 	MembersOffInstant []string `protobuf:"bytes,630,rep,name=members_off_instant,json=membersOffInstant,proto3" json:"members_off_instant,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The former owner had stopped cleanly at the kept snapshot, and nobody has heard of it since. Writes are lost only
+	// if it has served again unheard. From command version 14 on.
+	AfterCleanStop bool `protobuf:"varint,570,opt,name=after_clean_stop,json=afterCleanStop,proto3" json:"after_clean_stop,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *LossReport) Reset() {
@@ -4658,6 +4672,13 @@ func (x *LossReport) GetMembersOffInstant() []string {
 	return nil
 }
 
+func (x *LossReport) GetAfterCleanStop() bool {
+	if x != nil {
+		return x.AfterCleanStop
+	}
+	return false
+}
+
 // Loss describes the data that one forced promotion lost, and where they can still be found.
 type Loss struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -4671,8 +4692,10 @@ type Loss struct {
 	// report.kept_created_at is then the time at which the replica became active.
 	Discarded bool `protobuf:"varint,700,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	// Output only: the divergent copy in which the former owner's host has kept the data. Unset until
-	// that host is back.
+	// that host is back. For a group it is that of the root.
 	DivergentCopy *DivergentCopy `protobuf:"bytes,40,opt,name=divergent_copy,json=divergentCopy,proto3" json:"divergent_copy,omitempty"`
+	// Output only, for a group: the loss of each member that has one, with its name in report.member.
+	Members       []*Loss `protobuf:"bytes,570,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4745,6 +4768,13 @@ func (x *Loss) GetDiscarded() bool {
 func (x *Loss) GetDivergentCopy() *DivergentCopy {
 	if x != nil {
 		return x.DivergentCopy
+	}
+	return nil
+}
+
+func (x *Loss) GetMembers() []*Loss {
+	if x != nil {
+		return x.Members
 	}
 	return nil
 }
@@ -12378,7 +12408,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x15\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -12412,7 +12442,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rresize_status\x18\x18 \x01(\x0e2\x0f.tarn.v1.StatusR\fresizeStatus\x12?\n" +
 	"\vextra_specs\x18\x19 \x03(\v2\x1e.tarn.v1.Share.ExtraSpecsEntryR\n" +
 	"extraSpecs\x12%\n" +
-	"\x06losses\x18x \x03(\v2\r.tarn.v1.LossR\x06losses\x12#\n" +
+	"\x06losses\x18x \x03(\v2\r.tarn.v1.LossR\x06losses\x129\n" +
+	"\x10unchecked_losses\x18\xba\x04 \x03(\v2\r.tarn.v1.LossR\x0funcheckedLosses\x12#\n" +
 	"\rown_spec_keys\x18\xa0\x01 \x03(\tR\vownSpecKeys\x12$\n" +
 	"\rroot_revision\x18\x82\x01 \x01(\x04R\frootRevision\x12'\n" +
 	"\x0fis_soft_deleted\x18\xd2\x01 \x01(\bR\risSoftDeleted\x12W\n" +
@@ -12627,7 +12658,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12\x1d\n" +
 	"\n" +
-	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xd2\x04\n" +
+	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xfd\x04\n" +
 	"\n" +
 	"LossReport\x12\x1d\n" +
 	"\n" +
@@ -12644,7 +12675,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12?\n" +
 	"\rmembers_apart\x18\x9d\x04 \x01(\v2\x19.google.protobuf.DurationR\fmembersApart\x12/\n" +
-	"\x13members_off_instant\x18\xf6\x04 \x03(\tR\x11membersOffInstant\"\xf4\x01\n" +
+	"\x13members_off_instant\x18\xf6\x04 \x03(\tR\x11membersOffInstant\x12)\n" +
+	"\x10after_clean_stop\x18\xba\x04 \x01(\bR\x0eafterCleanStop\"\x9e\x02\n" +
 	"\x04Loss\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12+\n" +
 	"\x06report\x18\x02 \x01(\v2\x13.tarn.v1.LossReportR\x06report\x12\x1d\n" +
@@ -12652,7 +12684,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"replica_id\x18\x03 \x01(\tR\treplicaId\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1d\n" +
 	"\tdiscarded\x18\xbc\x05 \x01(\bR\tdiscarded\x12=\n" +
-	"\x0edivergent_copy\x18( \x01(\v2\x16.tarn.v1.DivergentCopyR\rdivergentCopy\"w\n" +
+	"\x0edivergent_copy\x18( \x01(\v2\x16.tarn.v1.DivergentCopyR\rdivergentCopy\x12(\n" +
+	"\amembers\x18\xba\x04 \x03(\v2\r.tarn.v1.LossR\amembers\"w\n" +
 	"\fLostSnapshot\x12\x1f\n" +
 	"\vsnapshot_id\x18\x01 \x01(\tR\n" +
 	"snapshotId\x12\x12\n" +
@@ -13914,238 +13947,240 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
 	128, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	51,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	142, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
-	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
-	18,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	70,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	42,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	99,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	37,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	38,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	35,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	101, // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	104, // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	142, // 23: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	34,  // 24: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	115, // 25: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	144, // 26: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
-	36,  // 27: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 28: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	142, // 29: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	39,  // 30: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	54,  // 31: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	142, // 32: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	40,  // 33: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	142, // 34: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 35: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 36: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 37: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	142, // 38: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 39: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 40: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 41: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	49,  // 42: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	50,  // 43: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	142, // 44: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	48,  // 45: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	46,  // 46: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	45,  // 47: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	142, // 48: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	44,  // 49: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	47,  // 50: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	25,  // 51: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	111, // 52: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	124, // 53: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	142, // 54: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	65,  // 55: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	142, // 56: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	142, // 57: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	142, // 58: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	49,  // 59: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	45,  // 60: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 61: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	142, // 62: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 63: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 64: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 65: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	142, // 66: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	142, // 67: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	143, // 68: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	142, // 69: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	143, // 70: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	52,  // 71: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	142, // 72: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	143, // 73: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	142, // 74: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	50,  // 75: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	64,  // 76: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 77: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 78: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 79: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	142, // 80: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	142, // 81: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	129, // 82: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	70,  // 83: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	75,  // 84: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	142, // 85: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 86: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	64,  // 87: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	56,  // 88: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	100, // 89: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	142, // 90: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	55,  // 91: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	109, // 92: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	54,  // 93: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	119, // 94: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	121, // 95: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	122, // 96: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	123, // 97: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	110, // 98: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	142, // 99: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 100: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 101: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 102: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	142, // 103: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	143, // 104: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	57,  // 105: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 106: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	142, // 107: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 108: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 109: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	39,  // 110: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	107, // 111: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 112: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	143, // 113: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	143, // 114: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 115: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	142, // 116: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	60,  // 117: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	142, // 118: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	143, // 119: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	143, // 120: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	142, // 121: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 122: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	142, // 123: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	61,  // 124: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	142, // 125: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	62,  // 126: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	142, // 127: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	142, // 128: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 129: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 130: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	142, // 131: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	64,  // 132: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	67,  // 133: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	142, // 134: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	142, // 135: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	142, // 136: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	106, // 137: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	145, // 138: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	142, // 139: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	142, // 140: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	142, // 141: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 142: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	130, // 143: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	142, // 144: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	142, // 145: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	142, // 146: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 147: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 148: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 149: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	142, // 150: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	142, // 151: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 152: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	131, // 153: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	142, // 154: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	142, // 155: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 156: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	132, // 157: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	142, // 158: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	81,  // 159: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 160: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 161: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 162: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	142, // 163: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	142, // 164: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	133, // 165: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	65,  // 166: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	142, // 167: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 168: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	142, // 169: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	76,  // 170: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	142, // 171: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	80,  // 172: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	79,  // 173: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	146, // 174: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	142, // 175: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	119, // 176: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	78,  // 177: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 178: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	134, // 179: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	142, // 180: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	135, // 181: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	142, // 182: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	142, // 183: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	86,  // 184: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	87,  // 185: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	136, // 186: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	143, // 187: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	143, // 188: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 189: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	143, // 190: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 191: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	78,  // 192: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	93,  // 193: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	137, // 194: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	142, // 195: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	142, // 196: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	142, // 197: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	142, // 198: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	143, // 199: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	142, // 200: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	24,  // 201: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	142, // 202: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	142, // 203: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	142, // 204: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 205: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	102, // 206: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 207: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	142, // 208: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 209: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 210: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 211: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 212: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	142, // 213: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	105, // 214: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	138, // 215: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	108, // 216: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	139, // 217: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	105, // 218: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	107, // 219: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	143, // 220: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	142, // 221: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	110, // 222: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	142, // 223: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	104, // 224: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	140, // 225: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 226: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	142, // 227: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	141, // 228: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	117, // 229: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	111, // 230: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	142, // 231: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 232: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	142, // 233: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	142, // 234: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	142, // 235: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	143, // 236: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 237: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	51,  // 238: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	239, // [239:239] is the sub-list for method output_type
-	239, // [239:239] is the sub-list for method input_type
-	239, // [239:239] is the sub-list for extension type_name
-	239, // [239:239] is the sub-list for extension extendee
-	0,   // [0:239] is the sub-list for field type_name
+	51,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
+	142, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
+	18,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
+	70,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	42,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	99,  // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	37,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	38,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	35,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	101, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	104, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	142, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	34,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	115, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	144, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	36,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 29: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	142, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	39,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	54,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	142, // 33: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	40,  // 34: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	142, // 35: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 36: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 37: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 38: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	142, // 39: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 40: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 41: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 42: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	49,  // 43: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	50,  // 44: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	142, // 45: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	48,  // 46: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	46,  // 47: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	45,  // 48: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	142, // 49: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	44,  // 50: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	47,  // 51: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	25,  // 52: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	111, // 53: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	124, // 54: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	142, // 55: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	65,  // 56: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	142, // 57: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	142, // 58: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	142, // 59: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	49,  // 60: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	45,  // 61: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 62: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	142, // 63: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 64: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 65: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	22,  // 66: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	142, // 67: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	142, // 68: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	143, // 69: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	142, // 70: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	143, // 71: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	52,  // 72: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	142, // 73: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	143, // 74: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	142, // 75: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	50,  // 76: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	64,  // 77: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	51,  // 78: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	0,   // 79: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 80: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	142, // 81: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	142, // 82: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 83: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	129, // 84: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	70,  // 85: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	75,  // 86: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	142, // 87: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 88: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	64,  // 89: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	56,  // 90: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	100, // 91: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	142, // 92: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	55,  // 93: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	109, // 94: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	54,  // 95: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	119, // 96: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	121, // 97: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	122, // 98: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	123, // 99: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	110, // 100: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	142, // 101: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 102: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 103: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	142, // 104: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	142, // 105: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	143, // 106: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	57,  // 107: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	19,  // 108: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	142, // 109: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 110: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 111: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	39,  // 112: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	107, // 113: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	30,  // 114: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	143, // 115: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	143, // 116: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 117: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	142, // 118: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	60,  // 119: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	142, // 120: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	143, // 121: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	143, // 122: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	142, // 123: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	14,  // 124: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	142, // 125: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	61,  // 126: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	142, // 127: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	62,  // 128: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	142, // 129: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	142, // 130: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 131: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	15,  // 132: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	142, // 133: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	64,  // 134: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	67,  // 135: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	142, // 136: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	142, // 137: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	142, // 138: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	106, // 139: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	145, // 140: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	142, // 141: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	142, // 142: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	142, // 143: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 144: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	130, // 145: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	142, // 146: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	142, // 147: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 148: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 149: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 150: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 151: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	142, // 152: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	142, // 153: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 154: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	131, // 155: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	142, // 156: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	142, // 157: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 158: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	132, // 159: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	142, // 160: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	81,  // 161: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	22,  // 162: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	20,  // 163: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	21,  // 164: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	142, // 165: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	142, // 166: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	133, // 167: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	65,  // 168: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	142, // 169: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	22,  // 170: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	142, // 171: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	76,  // 172: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	142, // 173: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	80,  // 174: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	79,  // 175: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	146, // 176: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	142, // 177: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	119, // 178: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	78,  // 179: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 180: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	134, // 181: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	142, // 182: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	135, // 183: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	142, // 184: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	142, // 185: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	86,  // 186: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	87,  // 187: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	136, // 188: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	143, // 189: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	143, // 190: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	23,  // 191: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	143, // 192: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	50,  // 193: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	78,  // 194: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	93,  // 195: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	137, // 196: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	142, // 197: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	142, // 198: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	142, // 199: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	142, // 200: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	143, // 201: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	142, // 202: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	24,  // 203: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	142, // 204: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	142, // 205: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	142, // 206: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 207: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	102, // 208: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	27,  // 209: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	142, // 210: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 211: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	50,  // 212: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 213: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	26,  // 214: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	142, // 215: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	105, // 216: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	138, // 217: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	108, // 218: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	139, // 219: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	105, // 220: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	107, // 221: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	143, // 222: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	142, // 223: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	110, // 224: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	142, // 225: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	104, // 226: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	140, // 227: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	28,  // 228: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	142, // 229: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	141, // 230: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	117, // 231: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	111, // 232: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	142, // 233: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	29,  // 234: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	142, // 235: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	142, // 236: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	142, // 237: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	143, // 238: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	31,  // 239: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	51,  // 240: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	241, // [241:241] is the sub-list for method output_type
+	241, // [241:241] is the sub-list for method input_type
+	241, // [241:241] is the sub-list for extension type_name
+	241, // [241:241] is the sub-list for extension extendee
+	0,   // [0:241] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }

@@ -5672,9 +5672,11 @@ type ShareTransition struct {
 	// command version 11 on.
 	VoidLossEpoch uint64 `protobuf:"varint,440,opt,name=void_loss_epoch,json=voidLossEpoch,proto3" json:"void_loss_epoch,omitempty"`
 	// From command version 12 on.
-	Pledging      *PledgingChange `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Pledging *PledgingChange `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
+	// The unchecked loss with this LossReport.epoch_to becomes a loss. From command version 14 on.
+	StateLossEpoch uint64 `protobuf:"varint,570,opt,name=state_loss_epoch,json=stateLossEpoch,proto3" json:"state_loss_epoch,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ShareTransition) Reset() {
@@ -5796,6 +5798,13 @@ func (x *ShareTransition) GetPledging() *PledgingChange {
 		return x.Pledging
 	}
 	return nil
+}
+
+func (x *ShareTransition) GetStateLossEpoch() uint64 {
+	if x != nil {
+		return x.StateLossEpoch
+	}
+	return 0
 }
 
 // MirrorChange advances the membership of a writable share by one step.
@@ -8451,7 +8460,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
 	"\x11RemovalTransition\x12\x1d\n" +
 	"\n" +
-	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xd5\x04\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\"\x80\x05\n" +
 	"\x0fShareTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\x19expected_pending_size_gib\x18\x02 \x01(\x03R\x16expectedPendingSizeGib\x124\n" +
@@ -8466,7 +8475,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x1a.tarn.raft.v1.MirrorChangeR\x06mirror\x12$\n" +
 	"\rcancel_revert\x18\xe8\x02 \x01(\bR\fcancelRevert\x12'\n" +
 	"\x0fvoid_loss_epoch\x18\xb8\x03 \x01(\x04R\rvoidLossEpoch\x129\n" +
-	"\bpledging\x18\xe0\x03 \x01(\v2\x1c.tarn.raft.v1.PledgingChangeR\bpledging\"y\n" +
+	"\bpledging\x18\xe0\x03 \x01(\v2\x1c.tarn.raft.v1.PledgingChangeR\bpledging\x12)\n" +
+	"\x10state_loss_epoch\x18\xba\x04 \x01(\x04R\x0estateLossEpoch\"y\n" +
 	"\fMirrorChange\x12+\n" +
 	"\x11expected_revision\x18\x01 \x01(\x04R\x10expectedRevision\x12,\n" +
 	"\x04step\x18\x02 \x01(\x0e2\x18.tarn.raft.v1.MirrorStepR\x04step\x12\x0e\n" +

@@ -1,0 +1,105 @@
+package display
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Loss describes the writes that a forced promotion lost, and where they are kept. Each member of a group gets a line.
+func Loss(l *tarnv1.Loss) string {
+	text := fmt.Sprintf("%s, epoch %d: %s", Stamp(l.GetAt()), l.GetReport().GetEpochTo(), lostWrites(l))
+	if l.GetDiscarded() {
+		text += " under a takeover that was discarded"
+	}
+	if worst := l.GetReport().GetMember(); worst != "" && len(l.GetMembers()) == 0 { // older nodes list no members
+		text += fmt.Sprintf(" in the member %q", worst)
+	}
+	if off := OffInstant(l.GetReport()); off != "" {
+		text += " (" + off + ")"
+	}
+	isAside := func(part *tarnv1.Loss) bool { return part.GetDivergentCopy() != nil }
+	switch {
+	case isAside(l) && len(l.GetMembers()) == 0 && l.GetReport().GetMember() == "":
+		text += "; it is " + KeptAside(l.GetDivergentCopy())
+	case isAside(l):
+		text += "\n  the root: its own writes are " + KeptAside(l.GetDivergentCopy())
+	case !slices.ContainsFunc(l.GetMembers(), isAside):
+		text += " may be lost; replica " + l.GetReplicaId() +
+			" has any such writes, and puts them aside when its host is back; if it is deleted before, `tarn host orphans list` has them"
+	}
+	for _, m := range l.GetMembers() {
+		if text += fmt.Sprintf("\n  member %q: %s", m.GetReport().GetMember(), lostWrites(m)); isAside(m) {
+			text += "; it is " + KeptAside(m.GetDivergentCopy())
+		} else {
+			text += " may be lost"
+		}
+	}
+	return text
+}
+
+func lostWrites(l *tarnv1.Loss) string {
+	text := "what was written after " + Stamp(l.GetReport().GetKeptCreatedAt())
+	if n := len(l.GetReport().GetLostSnapshots()); n > 0 {
+		text += fmt.Sprintf(", and %d snapshots of users", n)
+	}
+	return text
+}
+
+// KeptAside says where lost writes are.
+func KeptAside(d *tarnv1.DivergentCopy) string {
+	if d.GetGuid() == 0 { // the GUID is hidden from project members
+		return "kept aside, and an operator can read it"
+	}
+	return fmt.Sprintf("kept aside: tarn replica divergent show %d", d.GetGuid())
+}
+
+// NoKnownLoss describes what a forced promotion loses with LossReport.after_clean_stop.
+const NoKnownLoss = "no known writes (clean stop)"
+
+// FailoverLoss describes the writes that a forced promotion would lose: those of the time behind
+// before the last contact. It returns "" if the loss is unknown.
+func FailoverLoss(behind *durationpb.Duration, loss *tarnv1.LossReport) string {
+	if loss == nil {
+		return ""
+	}
+	if loss.GetAfterCleanStop() {
+		return NoKnownLoss
+	}
+	text := "the last " + Duration(behind)
+	if loss.GetLastContact() == nil { // the host may have been off for most of that time
+		text = "what was written after " + Stamp(loss.GetKeptCreatedAt())
+	}
+	if n := len(loss.GetLostSnapshots()); n > 0 {
+		text += ", " + Plural(n, "snapshot")
+	}
+	return text + MembersApart(loss)
+}
+
+// MembersApart returns a remark in brackets on how the members of a group fit together after a forced promotion, or "".
+func MembersApart(loss *tarnv1.LossReport) string {
+	switch apart := loss.GetMembersApart(); {
+	case len(loss.GetMembersOffInstant()) > 0:
+		return " (" + OffInstant(loss) + ")"
+	case loss.GetOneInstant():
+		return " (members of one instant)"
+	case apart == nil:
+		return ""
+	case apart.AsDuration() < time.Second:
+		return " (members less than 1s apart)"
+	}
+	return " (members about " + Duration(loss.GetMembersApart()) + " apart)"
+}
+
+// OffInstant names the members for which a group with tarn:one_instant is not of one instant. It returns "" if there are none.
+func OffInstant(loss *tarnv1.LossReport) string {
+	if len(loss.GetMembersOffInstant()) == 0 {
+		return ""
+	}
+	return "no common instant: the copy lacks " + strings.Join(loss.GetMembersOffInstant(), ", ") + ", or has another name or time for it"
+}
