@@ -33,7 +33,7 @@ func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.Snapsh
 			s.Name = v.Name
 		}
 		if len(in.ownerReasons(v)) > 0 {
-			keepFor(s, forever, nil)
+			keepFor(s, forever, 0, nil)
 		}
 		out.Snapshots, listed[v.GUID] = append(out.Snapshots, s), s
 	}
@@ -43,7 +43,7 @@ func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.Snapsh
 	}
 	for _, pin := range a.GetPins() {
 		if inForce(pin.GetUntil(), in.now) {
-			keepFor(listed[zfs.GUID(pin.GetGuid())], forever, pin.GetUntil())
+			keepFor(listed[zfs.GUID(pin.GetGuid())], forever, 0, pin.GetUntil())
 		}
 	}
 	for _, peer := range a.GetPeers() {
@@ -66,7 +66,7 @@ func (in input) listRules(rules []*tarnv1.KeepRule, listed map[zfs.GUID]*tarnv1.
 	now := time.Now()
 	snaps := append(in.versions.Snapshots(), zfs.Version{Kind: zfs.KindSnapshot, Name: naming.Replication("", 0, 0, now), Creation: now})
 	for guid := range (policy{}).grid(snaps, in.now) { // the newest marked state stays under any policy
-		keepFor(listed[guid], max(in.policy.horizon(), 24*time.Hour), nil)
+		keepFor(listed[guid], max(in.policy.horizon(), 24*time.Hour), 0, nil)
 	}
 	for _, r := range rules {
 		if !inForce(r.GetUntil(), in.now) {
@@ -75,18 +75,21 @@ func (in input) listRules(rules []*tarnv1.KeepRule, listed map[zfs.GUID]*tarnv1.
 		alone, rule := in.policy, keepRule{upTo: r.GetUpTo().AsDuration(), every: r.GetEvery().AsDuration()}
 		alone.rules = []keepRule{rule}
 		for guid := range alone.grid(snaps, in.now) {
-			keepFor(listed[guid], rule.upTo, r.GetUntil())
+			keepFor(listed[guid], rule.upTo, rule.every, r.GetUntil())
 		}
 	}
 }
 
 // keepFor adds one reason to keep s, which may be nil. The reason ends at an age, or at a time if until is set.
-func keepFor(s *tarnv1.ListedSnapshot, age time.Duration, until *timestamppb.Timestamp) {
+func keepFor(s *tarnv1.ListedSnapshot, age, slot time.Duration, until *timestamppb.Timestamp) {
 	if s == nil {
 		return
 	}
 	if until != nil {
 		age = min(age, until.AsTime().Sub(time.Unix(s.GetTakenAt(), 0)))
+	}
+	if seconds := uint32(slot / time.Second); s.GetName() == "" && (s.GetKeepSeconds() == 0 || seconds < s.GetSlotSeconds()) {
+		s.SlotSeconds = seconds
 	}
 	s.KeepSeconds = max(s.GetKeepSeconds(), uint32(min(max(age, time.Second), forever)/time.Second))
 }

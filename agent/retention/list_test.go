@@ -57,16 +57,16 @@ func TestInheritedSnapshotsStay(t *testing.T) {
 	}
 }
 
-// TestNoSnapshotHasASlot: an older leader would take any state of that slot for it.
-func TestNoSnapshotHasASlot(t *testing.T) {
+// TestOnlyAPeriodicStateHasASlot: an older leader would take any state of that slot for another tool's snapshot.
+func TestOnlyAPeriodicStateHasASlot(t *testing.T) {
 	const day = 24 * time.Hour
 	a := &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Rules: []*tarnv1.KeepRule{{UpTo: durationpb.New(30 * day), Every: durationpb.New(day)}}}}
-	for _, name := range []string{"autosnap_hourly", naming.Replication("s", 1, 1, time.Now().Add(-3*day))} {
+	for name, slot := range map[string]uint32{"autosnap_hourly": 0, naming.Replication("s", 1, 1, time.Now().Add(-3*day)): 86400} {
 		versions := zfs.History{version(1, name, 0), version(2, naming.Replication("s", 1, 2, time.Now()), 0)}
 		versions[0].Creation, versions[1].Creation = time.Now().Add(-3*day), time.Now()
 		cfg := newRig(t).pruner.cfg
 		cfg.Received = func() Periods { return Always }
-		if got := New(cfg).List(a, versions).GetSnapshots()[0]; got.GetKeepSeconds() != uint32(30*day/time.Second) || got.GetSlotSeconds() != 0 {
+		if got := New(cfg).List(a, versions).GetSnapshots()[0]; got.GetKeepSeconds() != uint32(30*day/time.Second) || got.GetSlotSeconds() != slot {
 			t.Errorf("%s is listed as %v", name, got)
 		}
 	}

@@ -36,6 +36,20 @@ func (h holdings) finder() finder {
 	}
 }
 
+// replaces reports whether the active replica has a periodic state after the last one of a copy, and before the next
+// boundary. The copy's policy keeps that last one only because the copy has stopped receiving.
+func replaces(active *tarnv1.SnapshotList, last *tarnv1.ListedSnapshot) bool {
+	slot := int64(last.GetSlotSeconds())
+	if slot == 0 || last.GetName() != "" {
+		return false
+	}
+	boundary := (last.GetTakenAt() + slot - 1) / slot * slot
+	return slices.ContainsFunc(active.GetSnapshots(), func(later *tarnv1.ListedSnapshot) bool {
+		inSlot := later.GetTakenAt() > last.GetTakenAt() && later.GetTakenAt() <= boundary
+		return inSlot && later.GetName() == "" && later.GetKeepSeconds() >= last.GetKeepSeconds()
+	})
+}
+
 // orSameFiles also accepts, for a snapshot that expires, the newest periodic state of own with the same files. Another
 // tool's snapshot will not do, since the tool may destroy it at any time.
 func (find finder) orSameFiles(own *tarnv1.SnapshotList) finder {

@@ -45,6 +45,16 @@ func (l *ledger) isPaid(d debt, all []*simReplica, after time.Time) bool {
 	return l.vanished[d.guid].After(after) || slices.ContainsFunc(all, func(r *simReplica) bool { return slices.Contains(r.history, d.guid) })
 }
 
+// isReplaced reports whether one of the datasets has a later periodic state in the slot of a snapshot.
+func (l *ledger) isReplaced(guid uint64, slot time.Duration, all []*simReplica) bool {
+	at := l.taken[guid].at
+	return slices.ContainsFunc(all, func(r *simReplica) bool {
+		return slices.ContainsFunc(r.history, func(other uint64) bool {
+			return l.taken[other].name == "" && l.taken[other].at.After(at) && sameSlot(at, l.taken[other].at, slot)
+		})
+	})
+}
+
 // hasWrites reports whether a dataset has the writes of a snapshot.
 func (l *ledger) hasWrites(r *simReplica, guid uint64) bool {
 	at := r.head()
@@ -61,8 +71,8 @@ func (l *ledger) checkDestruction(r *simReplica) {
 		l.t.Fatalf("lost writes: %s was the last living replica of %s with them, of %q", id, r.share, l.placement(r.share))
 	}
 	for _, guid := range r.history {
-		age, _ := l.retains(r, guid)
-		if d := (debt{r.share, guid, l.taken[guid].at.Add(age)}); age > 0 {
+		age, slot := l.retains(r, guid)
+		if d := (debt{r.share, guid, l.taken[guid].at.Add(age)}); age > 0 && !(guid == r.head() && l.isReplaced(guid, slot, rest)) {
 			if l.owed = append(l.owed, d); !l.isPaid(d, rest, l.now.Add(-noticed)) {
 				l.t.Fatalf("lost %s: only %s had the snapshot of %s, of %q", cmp.Or(l.taken[guid].name, "state"), id, l.taken[guid].at, l.placement(r.share))
 			}

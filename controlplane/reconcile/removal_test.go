@@ -144,6 +144,24 @@ func TestNoStateStandsInByItsTime(t *testing.T) {
 	}
 }
 
+func TestOnlyALaterStateOfItsSlotReplacesTheLastOfACopy(t *testing.T) {
+	const day = 86400
+	active := &tarnv1.SnapshotList{Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1, TakenAt: 4*day + 3600, KeepSeconds: 30 * day}}}
+	for _, c := range []struct {
+		name     string
+		at       int64
+		keep     uint32
+		replaced bool
+	}{
+		{"", 4*day + 1, 30 * day, true}, {"", 4*day + 3601, 30 * day, false}, {"", 4 * day, 30 * day, false},
+		{"", 4*day + 1, 90 * day, false}, {"before-cleanup", 4*day + 1, 30 * day, false},
+	} {
+		if replaces(active, &tarnv1.ListedSnapshot{Name: c.name, TakenAt: c.at, KeepSeconds: c.keep, SlotSeconds: day}) != c.replaced {
+			t.Errorf("%+v is judged otherwise", c)
+		}
+	}
+}
+
 func TestSameFilesStandInOnlyForAnExpiringSnapshot(t *testing.T) {
 	own := &tarnv1.SnapshotList{Snapshots: []*tarnv1.ListedSnapshot{
 		{Guid: 1}, {Guid: 2, Name: "idle", SameFilesAs: 1}, {Guid: 3, Name: "for ever", SameFilesAs: 1, KeepSeconds: math.MaxUint32},

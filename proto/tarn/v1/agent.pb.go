@@ -4537,7 +4537,8 @@ type ListedSnapshot struct {
 	TakenAt int64 `protobuf:"varint,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
 	// The age up to which retention keeps it; 4294967295 for ever. 0 if it stays only as a recent snapshot or a base.
 	KeepSeconds uint32 `protobuf:"varint,4,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
-	// No longer set, and ignored. Older agents send the distance of the densest rule that keeps the snapshot.
+	// For a periodic state that only rules keep: the distance of the densest one. Agents of 0.8 also set it for other tools'
+	// snapshots.
 	SlotSeconds uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
 	// Among periodic states and another tool's snapshots: the GUID of the first listed one with the same files, or 0.
 	SameFilesAs   uint64 `protobuf:"fixed64,6,opt,name=same_files_as,json=sameFilesAs,proto3" json:"same_files_as,omitempty"`
