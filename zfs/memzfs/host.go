@@ -19,6 +19,8 @@ type Host struct {
 	txg   uint64
 	guid  uint64
 	calls int
+	// limits has the number of snapshots that fit into a pool, if that is limited.
+	limits map[string]int
 	// Before, if set, is called before every operation, without the mutex held. If it returns an
 	// error, the operation fails with it. After is called in the same way once the operation has taken
 	// effect.
@@ -61,7 +63,7 @@ type snapshot struct {
 // New returns a host with the named pools. Give each host of a test a different seed, so that their
 // GUIDs do not collide.
 func New(seed uint64, pools ...string) *Host {
-	h := &Host{all: map[string]*dataset{}, guid: seed << 32, Busy: map[string]bool{}}
+	h := &Host{all: map[string]*dataset{}, guid: seed << 32, limits: map[string]int{}, Busy: map[string]bool{}}
 	for _, p := range pools {
 		h.all[p] = h.newDataset(p, nil)
 	}
@@ -82,9 +84,19 @@ func fail(op, object string, class error) error {
 	return &zfs.Error{Op: op, Object: object, Class: class}
 }
 
+type withoutHooks struct{}
+
+// WithoutHooks returns the context for the commands of another program, for which the Before hook does not run.
+func WithoutHooks(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutHooks{}, true)
+}
+
 // enter counts an operation and runs the Before hook. If it returns nil, the mutex is held.
 func (h *Host) enter(ctx context.Context, op, object string) error {
 	h.mu.Lock()
+	if ctx.Value(withoutHooks{}) != nil {
+		return nil
+	}
 	h.calls++
 	call, before := h.calls, h.Before
 	h.mu.Unlock()
@@ -150,7 +162,11 @@ func (h *Host) show(d *dataset) zfs.Dataset {
 	out := zfs.Dataset{
 		Name: d.name, GUID: d.guid, CreateTXG: d.txg, Mounted: d.mounted, Mountpoint: h.mountpoint(d),
 		ReadOnly: h.readOnly(d), Used: int64(len(d.data)), Referenced: int64(len(d.data)),
-		Available: 1 << 40, Written: d.written, User: map[string]zfs.Property{},
+		Written: d.written, User: map[string]zfs.Property{},
+	}
+	var limited bool
+	if out.Available, limited = h.available(d.name); limited {
+		out.SnapshotsUsed = int64(len(d.snaps)) * SnapshotSize
 	}
 	if out.CanMount = d.props[zfs.PropCanMount]; out.CanMount == "" {
 		out.CanMount = "on"
@@ -338,6 +354,13 @@ func (h *Host) SetBusy(name string, busy bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.Busy[name] = busy
+}
+
+// CloseFiles clears all Busy marks.
+func (h *Host) CloseFiles() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	clear(h.Busy)
 }
 
 // Peek returns a filesystem and its versions without running the hooks.

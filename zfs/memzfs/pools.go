@@ -20,12 +20,13 @@ func (h *Host) Capabilities(context.Context) (zfs.Capabilities, error) {
 	}, nil
 }
 
-// Pools returns the pools, sorted by name. They are healthy, and never fill up.
+// Pools returns the pools, sorted by name. They are healthy.
 func (h *Host) Pools(ctx context.Context) (out []zfs.PoolStatus, err error) {
 	err = h.do(ctx, "list pools", "", func() error {
 		for name, d := range h.all {
 			if !strings.Contains(name, "/") {
-				out = append(out, zfs.PoolStatus{Name: name, GUID: d.guid, Health: "ONLINE", Size: 1 << 40, Free: 1 << 40})
+				free, _ := h.available(name)
+				out = append(out, zfs.PoolStatus{Name: name, GUID: d.guid, Health: "ONLINE", Size: 1 << 40, Free: free})
 			}
 		}
 		return nil

@@ -2,6 +2,7 @@ package memzfs
 
 import (
 	"errors"
+	"maps"
 	"slices"
 )
 
@@ -13,7 +14,7 @@ var ErrDetached = errors.New("the process has died")
 func (h *Host) Detach() *Host {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	next := &Host{all: h.all, txg: h.txg, guid: h.guid, Busy: map[string]bool{}}
+	next := &Host{all: h.all, txg: h.txg, guid: h.guid, limits: maps.Clone(h.limits), Busy: map[string]bool{}}
 	h.all, h.After = map[string]*dataset{}, nil
 	h.Before = func(int, string, string) error { return ErrDetached }
 	return next
@@ -30,17 +31,4 @@ func (h *Host) Mounted() (names []string) {
 	}
 	slices.Sort(names)
 	return names
-}
-
-// Contents returns the stored content of each filesystem and snapshot, without running the hooks.
-func (h *Host) Contents() (all []string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, d := range h.all {
-		all = append(all, string(d.data))
-		for _, s := range d.snaps {
-			all = append(all, string(s.data))
-		}
-	}
-	return all
 }

@@ -27,6 +27,9 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) error {
 			if d.find(name) != nil {
 				return fail("snapshot", full, zfs.ErrExists)
 			}
+			if h.isFull(ds) {
+				return fail("snapshot", full, zfs.ErrNoSpace)
+			}
 		}
 		h.txg++
 		for _, full := range names {
@@ -85,6 +88,9 @@ func (h *Host) DestroySnapshots(ctx context.Context, ds string, names ...string)
 		}
 		d := h.all[ds]
 		d.snaps = slices.DeleteFunc(d.snaps, func(s *snapshot) bool { return slices.Contains(names, s.name) })
+		if n := len(d.snaps); n > 0 {
+			d.written = max(d.written, changed(d.snaps[n-1].data, d.data))
+		}
 		return nil
 	})
 }
@@ -162,7 +168,7 @@ func (h *Host) Named(ctx context.Context, names ...string) ([]zfs.Version, error
 	return out, err
 }
 
-// Written counts the bytes by which each snapshot is longer than the one before it.
+// Written counts the bytes in which each snapshot differs from the one before it.
 func (h *Host) Written(ctx context.Context, name string) (out map[zfs.GUID]int64, err error) {
 	err = h.do(ctx, "list", name, func() error {
 		d, err := h.get("list", name)
@@ -170,9 +176,9 @@ func (h *Host) Written(ctx context.Context, name string) (out map[zfs.GUID]int64
 			return err
 		}
 		out = map[zfs.GUID]int64{}
-		before := 0
+		var before []byte
 		for _, s := range d.snaps {
-			out[s.guid], before = int64(len(s.data)-before), len(s.data)
+			out[s.guid], before = changed(before, s.data), s.data
 		}
 		return nil
 	})

@@ -173,6 +173,8 @@ func (h *Host) nameAfterStream(target *dataset, ds string) (string, error) {
 func (h *Host) accept(ds, name string, head header) error {
 	d := h.all[ds]
 	switch {
+	case h.isFull(ds):
+		return fail("receive", ds, zfs.ErrNoSpace)
 	case d == nil && (head.From != 0 || head.Resume):
 		return fail("receive", ds, zfs.ErrNotExist)
 	case d == nil:
