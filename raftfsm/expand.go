@@ -195,6 +195,9 @@ func (s *state) measuredStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 			best = i.GetStatus()
 		}
 	}
+	if primary == tarnv1.Status_STATUS_ERROR && s.minVersion >= Version14 { // the copies would wait for it for ever
+		return primary
+	}
 	return cmp.Or(best, primary)
 }
 
