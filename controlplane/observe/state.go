@@ -132,6 +132,8 @@ type ReplicaSeen struct {
 	lag      time.Duration
 	lagAt    time.Time
 	lagEpoch uint64
+	// Unmeasured is since when its reports have had no lag, or zero.
+	Unmeasured time.Time
 	// equalAt is when the replica was last known to have the share's live data, or zero if that is
 	// unknown. asOwner means that it was the writable replica then, and so measured no lag.
 	equalAt time.Time
@@ -311,6 +313,12 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 		seen.Idle = now
 		if old != nil && old.HostID == hostID && !old.Idle.IsZero() {
 			seen.Idle = old.Idle
+		}
+	}
+	if r.GetLag() == nil && !r.GetWritable() {
+		seen.Unmeasured = now
+		if old != nil && old.HostID == hostID && !old.Unmeasured.IsZero() {
+			seen.Unmeasured = old.Unmeasured
 		}
 	}
 	seen.addMark(old)

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -265,8 +266,8 @@ func (r *round) staysInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.R
 	}
 	current := report.GetObservedEpoch() == s.fencing.GetEpoch() && report.GetObservedRole() == tarnv1.Role_ROLE_SECONDARY
 	if !known {
-		// The agent reports no lag until it has taken up its new role.
-		return !current && r.obs.Now.Sub(seen.At) <= limit
+		// The agent reports no lag until it has taken up its new role, which it never does without its pool.
+		return !current && r.obs.Now.Sub(cmp.Or(seen.Unmeasured, seen.At)) <= limit
 	}
 	return lag <= limit && (!current || s.holdsAll(rep, report, true)) && report.GetResyncGeneration() >= rep.GetResyncGeneration()
 }
