@@ -40,6 +40,7 @@ const (
 	doPromote         kind = "promote clone"
 	doFinishAside     kind = "record divergent copy"
 	doFinal           kind = "final snapshot"
+	doUnseal          kind = "make a state of a seal"
 	doNotePeers       kind = "note peers"
 	doRetire          kind = "remove user snapshots"
 	doDropSnapshots   kind = "drop snapshots"

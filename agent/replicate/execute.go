@@ -96,6 +96,8 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.dropMountUnit(ctx)
 	case doNote:
 		return e.Set(ctx, w.l.dataset(), w.s.unnoted())
+	case doUnseal:
+		return w.unseal(ctx)
 	case doNotePeers:
 		return w.notePeers(ctx)
 	case doClearTail:
