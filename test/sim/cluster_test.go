@@ -33,8 +33,12 @@ type cluster struct {
 	Shape   shape
 	Hosts   int
 	Offsite bool
+	// ShortHold gives the off-site host a hold time of 90 s, and Disk gives s1 a second pool.
+	ShortHold, Disk bool
 	// OldNode names a machine whose node offers only the previous command version, until it is upgraded.
 	OldNode string
+	// LongLeases gives the cluster the lease times of `tarn setup`, which outlast the silence after which a host is down.
+	LongLeases bool
 	// ShortCertificates gives the hosts certificates of five minutes.
 	ShortCertificates bool
 	// FirstCopy is how long a full stream takes, and Latency is that of the network.
@@ -47,12 +51,14 @@ func drawCluster(r *rand.Rand) cluster {
 	case oneServer:
 		c.Hosts = 1
 	case threeNodes:
-		c.Hosts = pick(r, []int{2, 2, 2, 3, 3, 4})
+		c.Hosts = pick(r, []int{2, 2, 3, 3, 3, 4})
 	}
 	if c.Shape != oneServer && r.IntN(5) == 0 {
 		c.OldNode = map[bool]string{true: "s1", false: "n1"}[c.Shape == twoServers]
 	}
 	c.Offsite, c.ShortCertificates = r.IntN(3) == 0, r.IntN(3) == 0
+	c.ShortHold, c.Disk = c.Offsite && r.IntN(2) == 0, r.IntN(5) == 0
+	c.LongLeases = r.IntN(3) == 0
 	c.FirstCopy = pick(r, []time.Duration{0, 5 * time.Second, 20 * time.Second})
 	c.Latency = pick(r, []time.Duration{0, 0, 0, 2 * time.Millisecond})
 	return c
@@ -62,6 +68,20 @@ func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
 
 // hasThirdVote reports whether the control plane survives the loss of any host.
 func (c cluster) hasThirdVote() bool { return c.Shape == withWitness || c.Shape == threeNodes }
+
+func (c cluster) leaseTime() time.Duration {
+	if c.LongLeases {
+		return 20 * time.Second
+	}
+	return 10 * time.Second
+}
+
+func (c cluster) holdTime() time.Duration {
+	if c.ShortHold {
+		return 90 * time.Second
+	}
+	return 30 * 24 * time.Hour
+}
 
 // install makes the machines, with their certificates and pools. All are off.
 func (w *world) install() {
@@ -101,7 +121,7 @@ func (w *world) installNode(m *machine) {
 
 func (w *world) installAgent(m *machine, role identity.Role) {
 	m.host = &host{daemon: daemon{disk: w.newDisk()}, id: uuid.NewString(), offsite: role == identity.RoleOffsite}
-	m.host.pool.Store(memzfs.New(uint64(len(w.machines)), poolName))
+	m.host.pool.Store(memzfs.New(uint64(len(w.machines)), w.poolsOf(m)...))
 	subject := identity.Subject{Role: role, ID: m.host.id}
 	if w.cluster.ShortCertificates && !m.host.offsite {
 		subject.TTL = 5 * time.Minute

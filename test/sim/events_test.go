@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -27,12 +28,16 @@ var faults = []event{
 	{"crash", 3, chooser.anyHost, (*world).crash},
 	{"restart", 3, chooser.anyHost, (*world).restart},
 	{"stop", 1, chooser.anyHost, (*world).stop},
+	{"off-leader", 2, chooser.ifThreeNodes, (*world).offLeader},
+	{"shut-down", 2, chooser.anyHost, (*world).shutDown},
+	{"isolate", 1, chooser.anyHost, (*world).isolate},
+	{"lag", 1, chooser.anyHost, (*world).lag},
 	{"cut", 10, chooser.links, (*world).cut},
 	{"drop", 2, chooser.links, (*world).drop},
 	{"block", 2, chooser.links, (*world).block},
 	{"mend-links", 6, chooser.ifLinksAreCut, (*world).mendLinks},
 	{"lose-pool", 2, chooser.anyHost, (*world).losePool},
-	{"freeze", 2, chooser.anyHost, (*world).freeze},
+	{"freeze", 2, chooser.hostAndPart, (*world).freeze},
 	{"mend-disks", 4, chooser.ifDisksFail, (*world).mendDisks},
 	{"mount", 5, chooser.hostAndOption, (*world).mountReplicas},
 	{"expire", 6, chooser.hostWithoutRenewals, (*world).expire},
@@ -41,6 +46,7 @@ var faults = []event{
 	{"pause-writes", 1, chooser.anyShare, (*world).pauseWrites},
 	{"resume-writes", 1, chooser.always, (*world).resumeWrites},
 	{"await", 12, chooser.ifAwaited, (*world).await},
+	{"wait", 0, chooser.always, func(*world, []string) error { return nil }},
 }
 
 // calls are those of operators. The ones without a weight begin a schedule.
@@ -49,14 +55,17 @@ var calls = []event{
 	{"calm", 0, nil, (*world).calm},
 	{"copy", 4, chooser.placeForCopy, (*world).createCopy},
 	{"delete-copy", 2, chooser.anyCopy, (*world).deleteCopy},
-	{"allow", 1, chooser.newClient, (*world).allow},
+	{"allow", 1, chooser.newClient, valid((*world).allow)},
 	{"deny", 4, chooser.allowedClient, (*world).deny},
+	{"on-isolation", 0, nil, (*world).setOnIsolation},
 	{"promote", 4, chooser.anyCopy, (*world).promote},
 	{"force", 4, chooser.anyCopy, (*world).force},
+	{"force-within", 2, chooser.copyAndAge, (*world).force},
 	{"cancel", 10, chooser.movingShare, (*world).cancel},
 	{"fail-over", 16, chooser.troubledOwner, (*world).failOver},
 	{"take-over", 24, chooser.survivor, (*world).takeOver},
 	{"drain", 1, chooser.hostAtHome, (*world).drain},
+	{"replace", 1, chooser.twoHosts, (*world).replaceHost},
 	{"evacuate", 2, chooser.hostAtHome, (*world).evacuate},
 	{"fail-back", 1, chooser.hostAtHome, (*world).failBack},
 	{"remove", 12, chooser.removableHost, (*world).removeHost},
@@ -70,6 +79,8 @@ type chooser struct {
 	tree bool // the schedule has a tree in place of shares
 	// victims are the machines that lose their power, or their links to others.
 	victims []*machine
+	// aim has the only machines to choose, unless it is empty.
+	aim []*machine
 }
 
 // when returns no arguments for an event that is possible, and otherwise nil.
@@ -91,7 +102,7 @@ func (c chooser) oneOf(choices [][]string) []string {
 func (c chooser) machineThat(fits func(*machine) bool) []string {
 	var all, owners [][]string
 	for _, m := range c.machines {
-		if !fits(m) {
+		if !fits(m) || len(c.aim) > 0 && !slices.Contains(c.aim, m) {
 			continue
 		}
 		if all = append(all, []string{m.name}); c.oracle.ownsShares(m) {
@@ -117,7 +128,7 @@ func (c chooser) group() []string {
 }
 
 func (c chooser) running() []string {
-	if c.r.IntN(4) == 0 {
+	if len(c.aim) == 0 && c.r.IntN(4) == 0 {
 		return namesOf(pick(c.r, [][]*machine{c.victims, c.hosts}))
 	}
 	return c.machineThat(func(m *machine) bool { return m.on() && slices.Contains(c.victims, m) })
@@ -125,7 +136,7 @@ func (c chooser) running() []string {
 
 func (c chooser) stopped() []string {
 	one := c.machineThat(func(m *machine) bool { return !m.on() || m.host != nil && m.host.process == nil })
-	if one != nil && c.r.IntN(4) == 0 {
+	if one != nil && len(c.aim) == 0 && c.r.IntN(4) == 0 {
 		return []string{}
 	}
 	return one
@@ -141,17 +152,31 @@ func (c chooser) links() []string {
 
 func (c chooser) always() []string        { return when(true) }
 func (c chooser) ifLinksAreCut() []string { return when(len(c.net.dropped)+len(c.net.blocked) > 0) }
+func (c chooser) ifThreeNodes() []string  { return when(len(c.quorum()) == 3) }
 func (c chooser) ifAwaited() []string     { return when(c.oracle.service.awaited()) }
 
 func (c chooser) ifDisksFail() []string {
-	return when(slices.ContainsFunc(c.hosts, func(m *machine) bool { return m.host.frozen || m.host.poolLost.Load() }))
+	return when(slices.ContainsFunc(c.hosts, func(m *machine) bool { return m.host.frozen || m.host.any() }))
 }
 
 func (c chooser) anyHost() []string {
 	return c.machineThat(func(m *machine) bool { return m.host != nil && m.on() })
 }
 
+func (c chooser) hostAndPart() []string {
+	return with(c.anyHost(), pick(c.r, [][]string{nil, {"rights"}})...)
+}
+
 func (c chooser) hostAtHome() []string { return c.machineThat((*machine).isAtHome) }
+
+func (c chooser) twoHosts() []string {
+	old := c.hostAtHome()
+	c.aim = nil
+	if by := c.machineThat(func(m *machine) bool { return old != nil && m.isAtHome() && m.name != old[0] }); by != nil {
+		return append(old, by...)
+	}
+	return nil
+}
 
 func (c chooser) hostWithoutRenewals() []string {
 	return c.machineThat(func(m *machine) bool { return c.cluster.ShortCertificates && m.isAtHome() && !c.reachesANode(m) })
@@ -194,13 +219,15 @@ func (c chooser) shareThat(fits func(*tarnv1.Share) bool) []string {
 func (c chooser) anyShare() []string    { return c.shareThat(func(*tarnv1.Share) bool { return true }) }
 func (c chooser) movingShare() []string { return c.shareThat(isMoving) }
 
-// shareAndHost names a share and a host that fit, if there is a leader to ask.
-func (c chooser) shareAndHost(fits func(*tarnv1.Share, *machine) bool) []string {
+// shareAndPlace names a share and a pool that fit, if there is a leader to ask.
+func (c chooser) shareAndPlace(fits func(*tarnv1.Share, place) bool) []string {
 	var all [][]string
 	for _, s := range c.oracle.shares() {
 		for _, m := range c.hosts {
-			if len(c.quorum()) > 0 && fits(s, m) {
-				all = append(all, []string{s.GetName(), m.name})
+			for _, pool := range c.poolsOf(m) {
+				if p := (place{m, pool}); len(c.quorum()) > 0 && fits(s, p) {
+					all = append(all, []string{s.GetName(), strings.TrimSuffix(p.String(), "#"+poolName)})
+				}
 			}
 		}
 	}
@@ -208,18 +235,22 @@ func (c chooser) shareAndHost(fits func(*tarnv1.Share, *machine) bool) []string 
 }
 
 func (c chooser) placeForCopy() []string {
-	return c.shareAndHost(func(s *tarnv1.Share, m *machine) bool { return c.oracle.replicaOn(s, m) == nil })
+	return c.shareAndPlace(func(s *tarnv1.Share, p place) bool { return c.oracle.replicaIn(s, p) == nil })
 }
 
 func (c chooser) anyCopy() []string {
-	return c.shareAndHost(func(s *tarnv1.Share, m *machine) bool {
-		r := c.oracle.replicaOn(s, m)
+	return c.shareAndPlace(func(s *tarnv1.Share, p place) bool {
+		r := c.oracle.replicaIn(s, p)
 		return r != nil && r != c.oracle.ownerOf(s)
 	})
 }
 
+func (c chooser) copyAndAge() []string { return with(c.anyCopy(), c.age()) }
+
 func (c chooser) lostShare() []string {
-	return c.shareAndHost(func(s *tarnv1.Share, m *machine) bool { return c.oracle.isLostAtHome(s) && m.isAtHome() && c.isLed(m) })
+	return c.shareAndPlace(func(s *tarnv1.Share, p place) bool {
+		return c.oracle.isLostAtHome(s) && p.isFirst() && c.isLed(p.machine)
+	})
 }
 
 func (c chooser) newClient() []string {

@@ -2,11 +2,13 @@ package sim
 
 import (
 	"context"
+	"path/filepath"
 	"slices"
 	"testing/synctest"
 	"time"
 
 	"tarn/agent"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 func (w *world) off(names []string) error {
@@ -14,6 +16,16 @@ func (w *world) off(names []string) error {
 		w.powerOff(w.machine(name))
 	}
 	return nil
+}
+
+func (w *world) offLeader([]string) error {
+	list, err := ask(w, w.api.Operator.ListRaftServers, &tarnv1.ListRaftServersRequest{})
+	for _, m := range w.nodes {
+		if slices.ContainsFunc(list.GetServers(), func(s *tarnv1.RaftServer) bool { return s.GetLeader() && s.GetAddress() == m.address(nodePort) }) {
+			w.powerOff(m)
+		}
+	}
+	return err
 }
 
 // boot starts the named machines, or all, and their daemons that are stopped.
@@ -42,6 +54,16 @@ func (w *world) stop(args []string) error {
 	return w.signal(args[0], context.Canceled)
 }
 
+// shutDown stops a host's agent, and then switches the machine off.
+func (w *world) shutDown(args []string) error {
+	m := w.machine(args[0])
+	w.oracle.noteShutdown(m)
+	err := w.stop(args)
+	w.within(2*time.Minute, func() bool { return m.host.process == nil })
+	w.powerOff(m)
+	return err
+}
+
 func (w *world) signal(name string, cause error) error {
 	if p := w.machine(name).host.process; p != nil {
 		p.cancel(cause)
@@ -51,6 +73,18 @@ func (w *world) signal(name string, cause error) error {
 
 func (w *world) cut(args []string) error {
 	return w.changeRoutes(args, func(r route) { w.net.dropped[r], w.net.dropped[r.back()] = true, true })
+}
+
+func (w *world) isolate(args []string) error {
+	return w.cut(append([]string{args[0]}, namesOf(w.machines)...))
+}
+
+// lag cuts a host off from the other hosts that run no node, and slows its streams otherwise.
+func (w *world) lag(args []string) error {
+	if w.cluster.Shape != threeNodes {
+		return w.tear(args)
+	}
+	return w.cut(append([]string{args[0]}, namesOf(w.hosts)...))
 }
 
 func (w *world) drop(args []string) error {
@@ -86,22 +120,23 @@ func (w *world) losePool(args []string) error {
 	return nil
 }
 
+// freeze takes a host, and perhaps the only part of its data directory that is to take no writes.
 func (w *world) freeze(args []string) error {
 	h := w.machine(args[0]).host
-	h.frozen = true
+	h.frozen, h.frozenPart = true, filepath.Join(args[1:]...)
 	synctest.Wait()
-	w.must(setWritable(h.disk, false))
+	w.must(h.freeze())
 	return nil
 }
 
-// mendDisks brings all pools back, and lets all data directories take writes.
+// mendDisks ends the troubles of all pools, and the work of the other tool, and lets all data directories take writes.
 func (w *world) mendDisks([]string) error {
 	synctest.Wait()
+	w.slowMembers.Clear()
 	for _, m := range w.hosts {
 		m.host.frozen = false
-		if m.host.poolLost.Swap(false) && m.on() {
-			m.host.importPool()
-		}
+		w.mendPools(m)
+		w.stopTool(m)
 		w.must(setWritable(m.host.disk, true))
 	}
 	return nil

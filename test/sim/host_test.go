@@ -1,10 +1,10 @@
 package sim
 
 import (
+	"cmp"
 	"context"
-	"io"
-	"math/rand/v2"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -14,23 +14,35 @@ import (
 	"tarn/agent"
 	"tarn/agent/conf"
 	"tarn/agent/lease"
-	"tarn/agent/place"
-	"tarn/zfs"
+	inplace "tarn/agent/place"
 	"tarn/zfs/memzfs"
 )
 
-const poolName = "simpool"
+const (
+	poolName = "simpool"
+	// diskName is the pool for local copies, which s1 may have.
+	diskName = "disk"
+)
 
 // host is the part of a machine that keeps replicas: the agent, its dead-men and the pool.
 type host struct {
 	daemon
 	id      string
 	offsite bool
-	frozen  bool // the data directory takes no writes
+	// frozen is set while the directory frozenPart of the data directory takes no writes.
+	frozen     bool
+	frozenPart string
 
-	pool     atomic.Pointer[memzfs.Host]
-	poolLost atomic.Bool
-	records  atomic.Pointer[string] // the data directory, for the dead-men
+	// wasFull is set once its pool has been short of space, and touched is when another tool last rolled a replica back.
+	wasFull  bool
+	touched  time.Time
+	toolRuns bool
+	// stoppedCleanly is when its agent first ended after it was told to stop.
+	stoppedCleanly time.Time
+
+	troubles
+	pool    atomic.Pointer[memzfs.Host]
+	records atomic.Pointer[string] // the data directory, for the dead-men
 
 	mu      sync.Mutex
 	deadmen []*process
@@ -40,10 +52,17 @@ func (w *world) startAgent(m *machine) {
 	h, p, booted := m.host, w.newProcess(m), m.booted
 	clock := func() time.Duration { return 20*time.Second + time.Since(booted) }
 	h.records.Store(new(h.disk))
+	var pools []conf.PoolConfig
+	for _, name := range w.poolsOf(m) {
+		pools = append(pools, conf.PoolConfig{Name: name, Path: filepath.Join(w.dir, "unused-"+name), ReplicationDomain: "all"})
+	}
+	var offsite conf.OffsiteConfig
+	if h.offsite {
+		offsite = conf.OffsiteConfig{Enabled: true, Hold: conf.Span(w.cluster.holdTime())}
+	}
 	a, err := agent.New(agent.Config{
 		Name: m.name, DataDir: h.disk, Listen: m.address(agentPort), Join: addressesOf(w.nodes), AvailabilityZone: "zone-" + m.name,
-		Pools:   []conf.PoolConfig{{Name: poolName, Path: filepath.Join(w.dir, "unused"), ReplicationDomain: "all"}},
-		Offsite: conf.OffsiteConfig{Enabled: h.offsite}, Logger: w.logger(p), Version: "sim",
+		Pools: pools, Offsite: offsite, Lease: conf.LeaseConfig{Duration: w.cluster.leaseTime()}, Logger: w.logger(p), Version: "sim",
 		Machine: m.bootID(), Clock: clock, Dial: p.dial, Engine: w.openEngine(h),
 		Socket: p.listen(agentPort), AdminSocket: p.listen(agentAdminPort), ViewSocket: p.listen(viewPort),
 		ConnectDeadman: func() (lease.Process, net.Conn) { return w.startDeadman(m, p, clock) },
@@ -64,7 +83,14 @@ func (w *world) killAgent(m *machine) {
 	h.pool.Store(h.pool.Load().Detach())
 	w.kill(&h.daemon)
 	h.records.Store(new(h.disk))
-	w.must(setWritable(h.disk, !h.frozen))
+	if h.frozen {
+		w.must(h.freeze())
+	}
+}
+
+func (h *host) freeze() error {
+	dir := filepath.Join(h.disk, h.frozenPart)
+	return cmp.Or(setWritable(h.disk, true), os.MkdirAll(dir, 0o700), setWritable(dir, false))
 }
 
 func (w *world) startDeadman(m *machine, parent *process, clock func() time.Duration) (lease.Process, net.Conn) {
@@ -96,14 +122,17 @@ func (h *host) killDeadmen() {
 // fence stands for the dead-man's commands. Like them, it fences a dataset in place only if root's record has it, and finds it
 // by its marks, since it may have been renamed.
 func (h *host) fence(_ context.Context, t lease.Target) error {
+	if h.slow.Load() {
+		sleep(slowFenceTime)
+	}
 	pool := h.pool.Load()
 	if t.Replica == "" {
 		pool.Fence(t.Dataset)
 		return nil
 	}
-	_, claimed, err := place.Recorded(*h.records.Load(), t.Replica)
-	for _, d := range pool.PeekTree(poolName) {
-		if claimed && d.Local("tarn:replica") == t.Replica && !strings.HasPrefix(d.Name, poolName+"/tarn/") {
+	_, claimed, err := inplace.Recorded(*h.records.Load(), t.Replica)
+	for _, d := range pool.Images() {
+		if claimed && d.Properties["tarn:replica"] == t.Replica && !strings.Contains(d.Name, "/tarn/") {
 			pool.Fence(d.Name)
 		}
 	}
@@ -131,51 +160,9 @@ func (s handoverSocket) Listen(context.Context) (net.Listener, error) {
 	return s.deadman.listen(deadmanPort), nil
 }
 
-// engine is the pool of a host as its agent sees it: commands take time, and the pool may be gone.
-type engine struct {
-	*memzfs.Host
-	lost        *atomic.Bool
-	firstCopy   time.Duration
-	slowMembers *sync.Map
-}
-
-func (w *world) openEngine(h *host) engine {
-	pool := h.pool.Load()
-	pool.SetHooks(func(call int, op, object string) error {
-		sleep(time.Duration(rand.NewPCG(w.seed, uint64(call)).Uint64()%20) * time.Millisecond)
-		if h.poolLost.Load() && object != "" {
-			return &zfs.Error{Op: op, Object: object, Class: zfs.ErrPoolUnavailable}
-		}
-		return nil
-	}, func(_ int, op, _ string) error {
-		if op == "mount" || op == "set" || op == "inherit" {
-			w.mayHaveNewWriter()
-		}
-		return nil
-	})
-	return engine{pool, &h.poolLost, w.cluster.FirstCopy, &w.slowMembers}
-}
-
-func (e engine) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
-	if e.lost.Load() {
-		return nil, nil
+func (w *world) poolsOf(m *machine) []string {
+	if w.cluster.Disk && m.name == "s1" {
+		return []string{poolName, diskName}
 	}
-	return e.Host.Pools(ctx)
-}
-
-func (e engine) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader) error {
-	dataset, _, _ := strings.Cut(req.Target, "@")
-	delay := time.Duration(0)
-	if _, _, exists := e.Peek(dataset); !exists {
-		delay = e.firstCopy
-	} else if until, slow := e.slowMembers.Load(dataset); slow {
-		delay = time.Until(until.(time.Time))
-	}
-	if delay > 0 {
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
-	}
-	return e.Host.Receive(ctx, req, r)
+	return []string{poolName}
 }

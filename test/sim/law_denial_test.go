@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -13,28 +14,39 @@ import (
 
 // denials has the access rules by their clients. No client is allowed twice.
 type denials struct {
-	allowed, denied map[string]*tarnv1.AccessRule
+	allowed, denied map[string]allowance
 	// unawaited has, for each denial that is done, the replicas that it did not have to wait for.
 	unawaited map[string][]string
 	// closed is the dataset of a member that was to have no clients.
 	closed string
 }
 
+// allowance is a rule, with the time at which it was made or denied.
+type allowance struct {
+	*tarnv1.AccessRule
+	at time.Time
+}
+
 const groupsClient = "198.51.100.200"
 
 func newDenials() denials {
-	return denials{map[string]*tarnv1.AccessRule{}, map[string]*tarnv1.AccessRule{}, map[string][]string{}, ""}
+	return denials{map[string]allowance{}, map[string]allowance{}, map[string][]string{}, ""}
 }
 
 func (d denials) deny(client string) {
-	d.denied[client] = d.allowed[client]
+	d.denied[client] = allowance{d.allowed[client].AccessRule, time.Now()}
 	delete(d.allowed, client)
 }
 
 // checkDenials demands that no mounted replica is exported to a client whose denial is done, so that its rule is gone.
 func (o *oracle) checkDenials() {
 	for client, rule := range o.denials.denied {
-		if _, pending := o.log.AccessRule(rule.GetId()); pending || o.log.Index() < rule.GetRevision() {
+		voided := o.voidedLog != nil && !rule.at.Before(o.voidedLog.from) && !rule.at.After(o.voidedLog.to)
+		stored, pending := o.log.AccessRule(rule.GetId())
+		if voided && o.voidedLog.met && pending && !stored.GetDenied() {
+			o.w.broken(deniedStaysOut, "after two takeovers %s is allowed again", client)
+		}
+		if pending || o.log.Index() < rule.GetRevision() || voided && !o.voidedLog.met {
 			continue
 		}
 		if _, noted := o.denials.unawaited[client]; !noted {
@@ -47,6 +59,34 @@ func (o *oracle) checkDenials() {
 			}
 		}
 	}
+}
+
+// checkClients demands that a share which is served admits each client whose rule its host has had time to learn.
+func (o *oracle) checkClients() {
+	if time.Now().Unix()%5 != 0 { // reading the tables is slow
+		return
+	}
+	for _, m := range o.mounts {
+		l, group := o.ledgerOf(m.share), o.shareWith(o.groupOf(m.share))
+		if l.writer != m || time.Since(l.servedSince) < exportTime(group) || isStopped(group) || o.shareWith(m.share).GetFencing().GetEpoch() != m.epoch {
+			continue
+		}
+		for client, rule := range o.denials.allowed {
+			stored, _ := o.log.AccessRule(rule.GetId())
+			applies := stored.GetShareId() == o.groupOf(m.share) && !stored.GetDenied() && m.dataset != o.denials.closed
+			if applies && o.service.hasHeard(m.machine, rule.at) && !m.machine.host.any() && !strings.Contains(m.machine.host.clientsOf(m.path), client) {
+				o.w.broken(isServed, "%s serves %s, and does not admit %s", m.machine.name, o.nameOf(m.share), client)
+			}
+		}
+	}
+}
+
+// exportTime returns how long a share may be mounted before it is exported. A tree waits for datasets that stay unmounted.
+func exportTime(group *tarnv1.Share) time.Duration {
+	if group.GetTree() != nil {
+		return 45 * time.Second
+	}
+	return 5 * time.Second
 }
 
 // checkClosedMember demands that a member without clients is at no moment exported to those of its group.

@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"strings"
+	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -10,18 +10,26 @@ import (
 // firstRoundTime is how long a copy has to be in sync with tarn:one_instant before the law holds for it.
 const firstRoundTime = 20 * time.Second
 
-// instants checks that no member of a group keeps a write that is later than one which another member has lost.
+// instants checks that no member of a group keeps a write that is later than one which another member has lost, and
+// that the members and their names are those of that instant.
 type instants struct {
 	inSyncSince map[string]time.Time // by replica
 	promised    map[string]bool      // by replica
 	cuts        map[string]cut       // by promotion
+	renames     []rename
+}
+
+// rename is a person's zfs rename of a member, or of a dataset above it.
+type rename struct {
+	share, from string
+	at          time.Time
 }
 
 // cut has the last kept write and the first lost one of a promotion. Either may be nil.
-type cut struct{ kept, lost *write }
+type cut struct{ kept, lost *version }
 
 func newInstants() instants {
-	return instants{map[string]time.Time{}, map[string]bool{}, map[string]cut{}}
+	return instants{inSyncSince: map[string]time.Time{}, promised: map[string]bool{}, cuts: map[string]cut{}}
 }
 
 func (o *oracle) notePromisedCopies() {
@@ -44,33 +52,44 @@ func (o *oracle) notePromisedCopies() {
 
 // hasWriteAfter looks at the pool, since the log's word on a replica lasts while there is no leader.
 func (o *oracle) hasWriteAfter(r *tarnv1.Replica, since time.Time) bool {
-	content := o.hostOf(r).host.pool.Load().Lying(r.GetDataset())
-	for _, w := range o.ledgerOf(r.GetShareId()).writes {
-		if w.at.After(since.Add(firstRoundTime/2)) && strings.Contains(content, w.text) {
-			return true
-		}
-	}
-	return false
+	v := newest(o.history.statesOf(r))
+	return v != nil && v.at.After(since.Add(firstRoundTime/2))
 }
 
-// checkInstant is called when a member gets a new writer.
-func (o *oracle) checkInstant(former, m mount) {
-	if former.replica == m.replica || !o.instants.promised[m.replica] || o.forked {
+// checkInstant is called when a member gets a new writer, which has present and lacks missing.
+func (o *oracle) checkInstant(l *ledger, m mount, present *version, missing []*version) {
+	op := o.shareWith(m.share).GetFencing().GetOpId()
+	if l.writer.replica == m.replica || !o.instants.promised[m.replica] || o.forecasts[op].noInstant || o.voidedLog.covers(l.head) {
 		return
 	}
-	s, _ := o.log.Share(m.share)
-	op := s.GetFencing().GetOpId()
-	c, content := o.instants.cuts[op], m.machine.host.pool.Load().Lying(m.dataset)
-	for _, w := range o.ledgerOf(m.share).writes {
-		switch kept := strings.Contains(content, w.text); {
-		case w.aside:
-		case kept && (c.kept == nil || w.at.After(c.kept.at)):
-			c.kept = w
-		case !kept && (c.lost == nil || w.at.Before(c.lost.at)):
-			c.lost = w
-		}
+	c := o.instants.cuts[op]
+	if present != nil && (c.kept == nil || present.at.After(c.kept.at)) {
+		c.kept = present
 	}
-	if o.instants.cuts[op] = c; c.kept != nil && c.lost != nil && c.kept.at.After(c.lost.at) {
+	if len(missing) > 0 && (c.lost == nil || missing[0].at.Before(c.lost.at)) {
+		c.lost = missing[0]
+	}
+	if o.instants.cuts[op] = c; c.lost == nil {
+		return
+	}
+	if c.kept != nil && c.kept.at.After(c.lost.at) {
 		o.w.broken(oneInstant, "%s serves a group with the write of %s, and without that of %s", m.machine.name, o.clock(c.kept.at), o.clock(c.lost.at))
+	}
+	o.checkShape(l.writer, m, c.lost.at)
+}
+
+// checkShape demands that the changes which a person made to a tree after its first lost write are lost, too.
+func (o *oracle) checkShape(former, m mount, instant time.Time) {
+	later := func(r rename) bool { return r.share == m.share && r.at.After(instant) }
+	if i := slices.IndexFunc(o.instants.renames, later); i >= 0 && m.dataset != o.instants.renames[i].from && m.dataset == former.dataset {
+		o.w.broken(oneInstant, "%s serves %s as of %s under a later name", m.machine.name, m.dataset, o.clock(instant))
+	}
+	for id, l := range o.ledgers {
+		wasCopied := o.history.has(func(h *holding) bool {
+			return h.in.share == id && h.in.machine == m.machine && h.guid != 0 && h.creation.Before(instant)
+		})
+		if l.destroyed.After(instant) && wasCopied && o.shareWith(id) == nil {
+			o.w.broken(oneInstant, "%s serves a group as of %s, without the member %s that it had then", m.machine.name, o.clock(instant), l.writer.dataset)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -19,6 +20,7 @@ var promises = []promise{
 	{"its owner reaches the leader", 90 * time.Second, (*service).ownerIsLed},
 	{"its owner reaches all copies, or needs none", 30 * time.Second, (*service).goesOnWithoutLeader},
 	{"it has never had a copy, and its owner has booted alone", 45 * time.Second, (*service).bootsAlone},
+	{"the cluster is healthy", 90 * time.Second, (*service).hasNoFault},
 	{"its owner is gone, and a copy was in sync", 90 * time.Second, (*service).failsOver},
 }
 
@@ -34,6 +36,7 @@ type service struct {
 	nodes        string
 	nodesChanged time.Time
 	reunited     span
+	healthy      span
 	wordOfBoot   int // the survivor's boot in which it has taken over
 }
 
@@ -91,11 +94,17 @@ func (s *service) observe() {
 	}
 	o := &s.w.oracle
 	if s.reunited.note(o.absent != nil && len(s.w.quorum()) == 2); s.reunited.lasts(45 * time.Second) {
-		o.absent = nil
+		o.reunite()
 	}
 	for _, m := range s.w.hosts {
 		s.observeHost(m)
 	}
+	s.healthy.note(s.w.isHealthy())
+}
+
+// hasHeard reports whether a host has been with the leader long enough to know a decision of some time.
+func (s *service) hasHeard(m *machine, of time.Time) bool {
+	return s.hosts[m].led.lasts(learningTime) && time.Since(of) > learningTime && time.Since(s.nodesChanged) > learningTime
 }
 
 func (s *service) observeHost(m *machine) {
@@ -134,12 +143,15 @@ func (s *service) forget(m *machine) {
 
 func (s *service) check() {
 	for _, m := range s.w.hosts {
-		if m.host.frozen || m.host.poolLost.Load() {
+		if m.host.frozen || m.host.any() {
 			s.forget(m)
 		}
 	}
 	for _, share := range s.w.oracle.shares() {
 		f, served := s.factsOf(share), s.w.oracle.serves(share)
+		if s.w.oracle.orders.has(deleteShare, share.GetId()) {
+			continue
+		}
 		s.noteDeparture(share, f, served)
 		s.noteTerms(share, f, served)
 		for i, p := range promises {
@@ -157,7 +169,7 @@ func (o *oracle) serves(s *tarnv1.Share) bool {
 func (s *service) factsOf(share *tarnv1.Share) *shareFacts {
 	if s.shares[share.GetId()] == nil {
 		s.shares[share.GetId()] = &shareFacts{
-			replicating: map[*machine]*span{}, inSyncAt: map[*machine]time.Time{}, unkept: make([]span, len(promises)), hadCopy: s.w.oracle.forked,
+			replicating: map[*machine]*span{}, inSyncAt: map[*machine]time.Time{}, unkept: make([]span, len(promises)), hadCopy: s.w.oracle.voidedLog != nil,
 		}
 	}
 	return s.shares[share.GetId()]
@@ -204,7 +216,7 @@ func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool)
 		if f.replicating[m] == nil {
 			f.replicating[m] = &span{}
 		}
-		f.replicating[m].note(served && s.hosts[owner].led.holds() && s.hosts[m].led.holds() && s.w.linked(owner, m))
+		f.replicating[m].note(served && s.hosts[owner].led.holds() && s.hosts[m].led.holds() && s.w.linked(owner, m) && !s.w.hasSlowMember())
 		if f.replicating[m].lasts(learningTime) && f.confirmedBoot == owner.boots {
 			f.inSyncAt[m] = time.Now()
 		}
@@ -223,13 +235,18 @@ func (s *service) heirsOf(shareID string) []*machine {
 func (s *service) ownerIsLed(share *tarnv1.Share, _ *shareFacts) bool {
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
-	return !isStopped(share) && s.hosts[owner].led.holds() && !o.needsInvitation(owner)
+	return !isStopped(share) && s.hosts[owner].led.holds() && !owner.host.any() && !o.needsInvitation(owner)
+}
+
+// hasNoFault also holds during a promotion or a revert, which may stand still for a minute.
+func (s *service) hasNoFault(share *tarnv1.Share, _ *shareFacts) bool {
+	return s.healthy.holds() && share.GetFencing().GetRecoveringFrom() == ""
 }
 
 func (s *service) goesOnWithoutLeader(share *tarnv1.Share, f *shareFacts) bool {
 	o := &s.w.oracle
 	owner, copies := o.hostOf(o.ownerOf(share)), o.copiesOf(share)
-	if f.confirmedBoot != owner.boots || !owner.works() {
+	if f.confirmedBoot != owner.boots || !owner.works() || stopsOnIsolation(share) {
 		return false
 	}
 	valid := func(m *machine) bool { return time.Now().Before(m.host.certificateEnd()) }
@@ -239,10 +256,12 @@ func (s *service) goesOnWithoutLeader(share *tarnv1.Share, f *shareFacts) bool {
 	return !s.w.cluster.hasThirdVote() || !slices.ContainsFunc(copies, func(m *machine) bool { return !pledges(m) })
 }
 
+func stopsOnIsolation(s *tarnv1.Share) bool { return s.GetExtraSpecs()["tarn:on_isolation"] == "stop" }
+
 func (s *service) bootsAlone(share *tarnv1.Share, f *shareFacts) bool {
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
-	return !f.hadCopy && f.confirmedBoot > 0 && owner.works() && s.hosts[owner].nodeBoot == f.confirmedBoot && owner.boots > f.confirmedBoot
+	return !f.hadCopy && !stopsOnIsolation(share) && f.confirmedBoot > 0 && owner.works() && s.hosts[owner].nodeBoot == f.confirmedBoot && owner.boots > f.confirmedBoot
 }
 
 func (s *service) failsOver(share *tarnv1.Share, _ *shareFacts) bool {
@@ -267,4 +286,27 @@ func (s *service) awaited() bool {
 
 func (s *service) allConfirmed() bool {
 	return !slices.ContainsFunc(s.w.oracle.shares(), func(share *tarnv1.Share) bool { return s.factsOf(share).confirmedBoot == 0 })
+}
+
+func (s *service) allInSync() bool {
+	for r := range s.w.oracle.log.Replicas() {
+		if r.GetOffsite() == nil && r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC {
+			return false
+		}
+	}
+	return true
+}
+
+// valid marks a call that a healthy cluster must not refuse, unless the share is being moved, reverted or deleted.
+func valid(call func(*world, []string) error) func(*world, []string) error {
+	return func(w *world, args []string) error {
+		s, share := &w.oracle.service, w.oracle.share(args[0])
+		deleted := w.oracle.orders.has(deleteShare, share.GetId())
+		healthy := s.healthy.lasts(learningTime) && share != nil && !deleted && !isMoving(share) && !w.oracle.isReverting(share) && s.factsOf(share).steady.lasts(learningTime)
+		err := call(w, args)
+		if err != nil && healthy && !errors.Is(err, errUntrue) && s.factsOf(share).steady.lasts(learningTime) {
+			w.broken(isServed, "a healthy cluster refuses a valid request: %v", err)
+		}
+		return err
+	}
 }

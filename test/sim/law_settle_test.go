@@ -1,8 +1,8 @@
 package sim
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -23,19 +23,21 @@ var decisions = []tarnv1.ProblemKind{
 	tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS,
 	tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY,
 	tarnv1.ProblemKind_PROBLEM_KIND_MAINTENANCE, tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD,
+	tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, tarnv1.ProblemKind_PROBLEM_KIND_SHARED_ZONE,
+	tarnv1.ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED,
 }
 
 // settle mends all faults. Then each share must be served, each copy must catch up, and each problem that is left must be a
 // decision with a command that works.
 func (w *world) settle() {
 	w.take(step{event: "await"})
-	for _, event := range []string{"mend-links", "mend-disks", "boot"} {
+	for _, event := range []string{"mend-links", "mend-disks", "plug", "boot"} {
 		w.take(step{event: event})
 	}
 	if old := w.cluster.OldNode; old != "" && w.machine(old).node.old {
 		w.take(step{pause: 10 * time.Second, event: "upgrade", args: []string{old}})
 	}
-	if w.oracle.forked {
+	if w.oracle.voidedLog != nil {
 		w.restartFollowersOfTheDiscardedLog()
 	}
 	var problems []*tarnv1.Problem
@@ -56,8 +58,14 @@ func (w *world) settle() {
 			w.broken(settles, "%v", unsettled)
 		}
 	}
-	w.oracle.checkAllKept()
-	ran := map[string]bool{} // two problems may have the same remedy
+	w.oracle.isSettling = true
+	w.oracle.checkLossesStay()
+	w.oracle.checkFullCopies()
+	for _, s := range w.oracle.shares() {
+		w.checkStillWorks(s)
+	}
+	w.oracle.eachLoss(func(string) bool { return true }, func(l *realLoss) { l.settled = true }) // the commands acknowledge them
+	ran := map[string]bool{}                                                                     // two problems may have the same remedy
 	for _, p := range problems {
 		if !ran[p.GetCommand()] {
 			w.checkCommand(p)
@@ -65,6 +73,31 @@ func (w *world) settle() {
 		ran[p.GetCommand()] = true
 	}
 }
+
+// checkStillWorks demands that a settled share can be given a snapshot, and be promoted to a copy, whatever its past.
+func (w *world) checkStillWorks(s *tarnv1.Share) {
+	expect := func(next step, done func() bool) {
+		if err := w.take(next); w.verdict == nil && (err != nil || !w.within(time.Minute, done)) {
+			w.describe()
+			w.broken(settles, "a healthy cluster does not carry out `%s`: %v", next, err)
+		}
+	}
+	o, name := &w.oracle, s.GetName()
+	expect(step{event: "snapshot", args: []string{name, "last"}}, func() bool {
+		snap := o.snapshotNamed(name, "last")
+		return snap != nil && o.log.SnapshotStatus(snap) == tarnv1.Status_STATUS_AVAILABLE
+	})
+	if copies := o.copiesOf(o.share(name)); len(copies) > 0 && !o.hadMaintenance && !isBackup(s) && s.GetExtraSpecs()["tarn:replicas"] == "" {
+		w.within(time.Minute, o.service.allInSync)
+		if target := o.replicaOn(s, copies[0]); target != nil && target != o.ownerOf(o.share(name)) {
+			expect(step{event: "promote", args: []string{name, o.placeOf(target).String()}}, func() bool {
+				return o.ownerOf(o.share(name)).GetId() == target.GetId() && o.serves(o.share(name))
+			})
+		}
+	}
+}
+
+func isBackup(s *tarnv1.Share) bool { return s.GetExtraSpecs()["tarn:backup"] != "" }
 
 // restartFollowersOfTheDiscardedLog does the step by hand that design/0008-two-servers.md asks for.
 func (w *world) restartFollowersOfTheDiscardedLog() {
@@ -109,12 +142,18 @@ func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
 			return nil, fmt.Errorf("%s still takes writes", m.machine.name)
 		}
 	}
+	if err := w.oracle.checkUsersSnapshots(); err != nil {
+		return nil, err
+	}
+	if w.oracle.absent != nil && w.oracle.voidedLog != nil {
+		return nil, errors.New("the two servers have not met")
+	}
 	status, err := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
 	problems := slices.DeleteFunc(status.GetProblemDetails(), func(p *tarnv1.Problem) bool {
 		return w.cluster.ShortCertificates && p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS // it is said of the last day
 	})
 	for _, p := range problems {
-		if !slices.Contains(decisions, p.GetKind()) {
+		if !slices.Contains(decisions, p.GetKind()) || !w.oracle.isWarranted(p) {
 			return nil, fmt.Errorf("%s stays: %s", p.GetKind(), p.GetText())
 		}
 	}
@@ -123,22 +162,20 @@ func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
 
 // checkShareSettled ends the writes of a share once it is served, so that its copies can catch up.
 func (o *oracle) checkShareSettled(s *tarnv1.Share) error {
-	if !o.serves(s) || isStopped(s) {
+	if !o.serves(s) || isMoving(s) || o.isReverting(s) {
 		return fmt.Errorf("%s is not served", s.GetName())
 	}
-	o.idle[s.GetName()] = true
+	if o.idle[s.GetName()] = true; len(s.GetUncheckedLosses()) > 0 {
+		return fmt.Errorf("the former owner of %s has not shown whether it has other writes", s.GetName())
+	}
 	for _, r := range o.log.ReplicasOfShare(s.GetId()) {
 		// Before command version 13, a recovery gives the copy of an unknown member the default RPO.
 		mayRest := o.w.cluster.OldNode != "" && r.GetOffsite().GetRpo().AsDuration() > settlingTime
-		if !mayRest && o.contentOf(r) != o.contentOf(o.ownerOf(s)) {
+		if !mayRest && o.versionIn(o.hostOf(r), datasetName(r)) != o.ledgerOf(s.GetId()).head {
 			return fmt.Errorf("the copy of %s on %s does not catch up", s.GetName(), o.hostOf(r).name)
 		}
 	}
 	return nil
-}
-
-func (o *oracle) contentOf(r *tarnv1.Replica) string {
-	return o.hostOf(r).host.pool.Load().Lying(cmp.Or(r.GetDataset(), poolName+"/tarn/"+r.GetId()))
 }
 
 // checkCommand runs the command that a problem names, with the real command line.
@@ -162,16 +199,5 @@ func (w *world) checkCommand(p *tarnv1.Problem) {
 	cancel()
 	if <-done; code != 0 || p.GetCommand() == "" {
 		w.broken(settles, "%s: `%s` ends with %d: %s", p.GetKind(), p.GetCommand(), code, &output)
-	}
-}
-
-// describe notes the cluster's own account of its trouble.
-func (w *world) describe() {
-	status, err := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
-	if err != nil {
-		w.note("    status: %v", err)
-	}
-	for _, text := range status.GetProblems() {
-		w.note("    problem: %s", text)
 	}
 }

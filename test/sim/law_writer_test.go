@@ -27,7 +27,7 @@ func (o *oracle) lookAtWriters() {
 		}
 		share, known := o.log.Share(m.share)
 		group := cmp.Or(share.GetGroupId(), m.share)
-		if other, twice := writers[group]; twice && other.machine != m.machine {
+		if other, twice := writers[group]; twice && (other.machine != m.machine || other.share == m.share) {
 			o.w.broken(oneWriter, "%s takes writes on %s, and %s on %s", other.dataset, other.machine.name, m.dataset, m.machine.name)
 		}
 		writers[group] = m
@@ -37,12 +37,17 @@ func (o *oracle) lookAtWriters() {
 	}
 }
 
-// recovers notes that an operator has agreed to bring a share back as it was at moment.
-func (o *oracle) recovers(group *tarnv1.Share, moment time.Time) {
+// recovers notes that an operator has agreed to the plan of a recovery.
+func (o *oracle) recovers(group *tarnv1.Share, plan *tarnv1.RecoveredShare) {
 	for _, s := range o.membersOf(group) {
-		owner := o.ownerOf(s)
+		owner, moment := o.ownerOf(s), plan.GetMoment()
+		for _, row := range plan.GetRows() {
+			if row.GetName() == s.GetName() {
+				moment = cmp.Or(row.GetState().GetTakenAt(), moment)
+			}
+		}
 		o.givenUp[formerOwner{o.hostOf(owner), owner.GetId()}] = true
-		o.ledgerOf(s.GetId()).state(0, moment)
+		o.ledgerOf(s.GetId()).recovery = &recovery{moment: moment.AsTime(), from: owner.GetId()}
 	}
 }
 

@@ -2,133 +2,110 @@ package sim
 
 import (
 	"cmp"
-	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// ledger has the confirmed writes of one share, and the losses that tarn has stated for it.
+// ledger has the present files of one share, and what tarn has said about the writes that it lacks.
 type ledger struct {
-	writes []*write
-	losses map[lossID]loss
+	head   *version
 	writer mount // the last one
-	count  int   // of all writes
+	// servedSince is when that began to take writes without a break, and servedUntil when it was last seen.
+	servedSince, servedUntil time.Time
+	// stated has the losses that the log has shown, and lost the real ones.
+	stated []statedLoss
+	lost   []*realLoss
+	// recovery is set from an operator's call until the share has a new writer.
+	recovery *recovery
+	// destroyed is when a person destroyed the dataset of this member.
+	destroyed time.Time
 }
-
-type write struct {
-	text string
-	at   time.Time
-	// aside is set once the write is rightly missing from the share.
-	aside bool
-}
-
-type lossID struct {
-	epoch uint64
-	from  int64
-}
-
-// loss is a stated time of lost writes.
-type loss struct{ from, to time.Time }
 
 func (o *oracle) ledgerOf(share string) *ledger {
 	if o.ledgers[share] == nil {
-		o.ledgers[share] = &ledger{losses: map[lossID]loss{}}
+		o.ledgers[share] = &ledger{}
 	}
 	return o.ledgers[share]
 }
 
-// state notes that the writes between from and now are lost, unless the same loss was stated before.
-func (l *ledger) state(epoch uint64, from time.Time) {
-	id := lossID{epoch, from.UnixNano()}
-	if _, known := l.losses[id]; !known || epoch == 0 {
-		l.losses[id] = loss{from, time.Now()}
-	}
-}
-
-func (l *ledger) isStated(w *write) bool {
-	for _, loss := range l.losses {
-		if !w.at.Before(loss.from) && !w.at.After(loss.to) {
-			return true
-		}
-	}
-	return false
-}
-
-func (o *oracle) noteLosses() {
-	for s := range o.log.Shares() {
-		for _, l := range s.GetLosses() {
-			o.ledgerOf(s.GetId()).state(l.GetReport().GetEpochTo(), l.GetReport().GetKeptCreatedAt().AsTime())
-		}
-	}
-}
-
-// write lets a client write to each mount that takes writes. A new writer must have all writes whose loss was not stated.
+// write lets a client change one file a second in each mount that takes writes.
 func (o *oracle) write() {
+	var busy []mount
 	for _, m := range o.mounts {
 		if !m.writable {
 			continue
 		}
-		l, excused := o.ledgerOf(m.share), o.isExcused(m)
-		if l.writer != m && !excused {
-			o.w.note("    %s serves %s in epoch %d", m.machine.name, o.nameOf(m.share), m.epoch)
-			o.checkInstant(l.writer, m)
-			l.writer = m
-			o.checkContent(m)
+		l, present := o.ledgerOf(m.share), o.versionIn(m.machine, m.dataset)
+		if o.isExcused(m) {
+			o.versions.write(m, present, o.versions.edit(o.random, present))
+			continue
 		}
-		next := &write{text: fmt.Sprintf("<%s %d>", m.share[len(m.share)-6:], l.count), at: time.Now(), aside: excused}
-		rests := o.idle[o.nameOf(m.share)] || len(l.writes) > 0 && time.Since(l.writes[len(l.writes)-1].at) < time.Second && !excused
-		if !rests && m.machine.host.pool.Load().Write(m.dataset, next.text, false) == nil {
-			l.writes, l.count = append(l.writes, next), l.count+1
+		if l.writer != m || time.Since(l.servedUntil) > tick {
+			l.servedSince = time.Now()
+		}
+		if l.servedUntil = time.Now(); l.writer != m || l.head != present {
+			o.follow(m, present)
+		}
+		if !o.idle[o.nameOf(m.share)] && (present == nil || time.Since(present.at) >= time.Second) {
+			busy = append(busy, m)
 		}
 	}
+	if len(busy) > 1 && o.random.IntN(4) == 0 && o.move(busy[0], pick(o.random, busy[1:])) {
+		return
+	}
+	for _, m := range busy {
+		o.store(m, o.versions.edit(o.random, o.ledgerOf(m.share).head))
+	}
+}
+
+func (o *oracle) store(m mount, content files) {
+	l := o.ledgerOf(m.share)
+	l.head = cmp.Or(o.versions.write(m, l.head, content), l.head)
+}
+
+// move moves a file from one member of a tree to another, and reports whether there was one to move.
+func (o *oracle) move(to, from mount) bool {
+	source, target := o.ledgerOf(from.share).head.copyOfFiles(), o.ledgerOf(to.share).head.copyOfFiles()
+	if len(source) == 0 || o.groupOf(from.share) != o.groupOf(to.share) {
+		return false
+	}
+	name := slices.Min(slices.Collect(maps.Keys(source)))
+	target[name] = source[name]
+	delete(source, name)
+	o.store(to, target)
+	o.store(from, source)
+	return true
+}
+
+// follow accepts a new writer of a share. Each write that it lacks must have been taken back by an operator, or be a stated loss.
+func (o *oracle) follow(m mount, present *version) {
+	o.w.note("    %s serves %s in epoch %d, with %s", m.machine.name, o.nameOf(m.share), m.epoch, o.describe(present))
+	l := o.ledgerOf(m.share)
+	o.checkRevert(l, m, present)
+	missing := slices.DeleteFunc(l.head.beyond(present), func(v *version) bool { return o.isReverted(m.share, v) })
+	if !o.checkRecovery(l, m, present, missing) {
+		o.checkInstant(l, m, present, missing)
+		if len(missing) > 0 {
+			o.checkLoss(l, m, missing)
+		}
+	}
+	l.writer, l.head, l.destroyed = m, present, time.Time{}
+}
+
+// shareWith returns nil if the log has no share with that id.
+func (o *oracle) shareWith(id string) *tarnv1.Share {
+	s, _ := o.log.Share(id)
+	return s
 }
 
 func (o *oracle) nameOf(shareID string) string {
-	s, _ := o.log.Share(shareID)
-	return cmp.Or(s.GetName(), shareID)
+	return cmp.Or(o.shareWith(shareID).GetName(), shareID)
 }
 
-func (o *oracle) checkContent(m mount) {
-	l, content := o.ledgerOf(m.share), m.machine.host.pool.Load().Lying(m.dataset)
-	for _, w := range l.writes {
-		if w.aside || strings.Contains(content, w.text) {
-			continue
-		}
-		if w.aside = true; !l.isStated(w) && !o.forked {
-			o.w.broken(writesAreKept, "%s serves %s without the write of %s, whose loss was not stated", m.machine.name, o.nameOf(m.share), o.clock(w.at))
-		}
-	}
-}
-
-// checkAllKept demands that each confirmed write is in some dataset or snapshot.
-func (o *oracle) checkAllKept() {
-	for _, m := range o.mounts {
-		if m.writable && !o.isExcused(m) {
-			o.checkContent(m)
-		}
-	}
-	var contents []string
-	for _, m := range o.w.hosts {
-		contents = append(contents, m.host.pool.Load().Contents()...)
-	}
-	for share, l := range o.ledgers {
-		for _, w := range l.writes {
-			if !slices.ContainsFunc(contents, func(content string) bool { return strings.Contains(content, w.text) }) {
-				o.w.broken(writesAreKept, "the write of %s to %s is on no pool", o.clock(w.at), o.nameOf(share))
-			}
-		}
-	}
-}
-
-// checkForecast demands that the plan of a failover states no long loss for a copy that was in sync to the end.
-func (o *oracle) checkForecast(plan *tarnv1.PreviewFailoverResponse) {
-	for _, s := range plan.GetShares() {
-		inSync := s.GetHostName() != "" && slices.Contains(o.service.heirsOf(s.GetShareId()), o.w.machine(s.GetHostName()))
-		if behind := s.GetBehind().AsDuration(); inSync && behind > failoverLimit {
-			o.w.broken(writesAreKept, "a failover of %s is said to lose %s, and %s was in sync", s.GetShareName(), behind, s.GetHostName())
-		}
-	}
+// groupOf returns the id of a member's group, or else the share's own.
+func (o *oracle) groupOf(shareID string) string {
+	return cmp.Or(o.shareWith(shareID).GetGroupId(), shareID)
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -171,7 +172,9 @@ func (w *world) isDue(m *machine, d *daemon) bool {
 		switch {
 		case errors.Is(p.err, controlplane.ErrRestart), errors.Is(context.Cause(p.ctx), agent.ErrRestart):
 			d.due = time.Now()
-		case p.ctx.Err() == nil:
+		case p.ctx.Err() != nil:
+			m.host.stoppedCleanly = cmp.Or(m.host.stoppedCleanly, time.Now().Add(-tick))
+		default:
 			w.broken(settles, "a daemon of %s has ended by itself: %v", m.name, p.err)
 		}
 	}
@@ -184,6 +187,7 @@ func (w *world) startNode(m *machine) {
 		Name: m.name, DataDir: m.node.disk, Listen: m.address(nodePort), BootstrapExpect: len(w.nodes), Join: addressesOf(others),
 		Logger: w.logger(p), Version: "sim", Machine: m.bootID(), Dial: p.dial, Socket: p.listen(nodePort), AdminSocket: p.listen(nodeAdminPort),
 	}
+	cfg.Lease.Duration, cfg.Lease.Wait = w.cluster.leaseTime(), w.cluster.leaseTime()+5*time.Second
 	if m.node.old {
 		cfg.CommandVersion = raftfsm.CommandVersion - 1
 	}

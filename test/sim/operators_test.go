@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -21,7 +22,7 @@ var errUntrue = errors.New("an operator would not do that now")
 
 // replicationSpecs returns the extra specs for the word auto or manual.
 func replicationSpecs(failover string) map[string]string {
-	specs := map[string]string{"tarn:rpo": "10s"}
+	specs := map[string]string{"tarn:rpo": "10s", "tarn:keep": defaultPolicy}
 	if failover == "auto" {
 		specs["tarn:auto_failover"] = failoverLimit.String()
 	}
@@ -32,15 +33,25 @@ func replicationSpecs(failover string) map[string]string {
 func (w *world) createShare(args []string) error {
 	name, specs := args[0], replicationSpecs(args[3])
 	specs["driver_handles_share_servers"], specs["replication_type"] = "false", args[2]
+	specs["snapshot_support"], specs["revert_to_snapshot_support"] = "true", "true"
 	if _, err := ask(w, w.api.ShareTypes.CreateShareType, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs}); err != nil {
 		return err
 	}
-	_, err := ask(w, w.api.Shares.CreateShare, &tarnv1.CreateShareRequest{Name: name, SizeGib: 1, ShareType: name, OnlyHost: args[1]})
+	_, err := ask(w, w.api.Shares.CreateShare, &tarnv1.CreateShareRequest{Name: name, SizeGib: 1, ShareType: name, OnlyHost: w.place(args[1]).String()})
 	if err == nil {
 		w.within(time.Minute, func() bool {
 			return w.oracle.ownerOf(w.oracle.share(name)).GetStatus() == tarnv1.Status_STATUS_AVAILABLE
 		})
 	}
+	return err
+}
+
+func (w *world) setOnIsolation(args []string) error {
+	return w.setSpecs(args[0], map[string]string{"tarn:on_isolation": args[1]})
+}
+
+func (w *world) setSpecs(share string, specs map[string]string) error {
+	_, err := ask(w, w.api.Shares.SetShareSpecs, &tarnv1.SetShareSpecsRequest{Id: w.oracle.share(share).GetId(), ExtraSpecs: specs})
 	return err
 }
 
@@ -51,9 +62,9 @@ func (w *world) calm([]string) error {
 }
 
 func (w *world) createCopy(args []string) error {
-	req := &tarnv1.CreateReplicaRequest{ShareId: w.oracle.share(args[0]).GetId(), OnlyHost: args[1]}
-	if w.machine(args[1]).host.offsite {
-		req.Offsite = &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}
+	req := &tarnv1.CreateReplicaRequest{ShareId: w.oracle.share(args[0]).GetId(), OnlyHost: w.place(args[1]).String()}
+	if !w.place(args[1]).isFirst() {
+		req.Offsite, req.Keep = &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}, defaultPolicy
 	}
 	_, err := ask(w, w.api.Replicas.CreateReplica, req)
 	if err == nil { // it may get a stream, and be removed, before the oracle looks again
@@ -62,9 +73,7 @@ func (w *world) createCopy(args []string) error {
 	return err
 }
 
-func (w *world) deleteCopy(args []string) error {
-	return w.deleteReplica(w.oracle.replicaOn(w.oracle.share(args[0]), w.machine(args[1])))
-}
+func (w *world) deleteCopy(args []string) error { return w.deleteReplica(w.replicaNamed(args)) }
 
 // deleteReplica uses force only if the replica's host is off, and never against the source of a recovery.
 func (w *world) deleteReplica(r *tarnv1.Replica) error {
@@ -76,6 +85,9 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 	if isSource && w.oracle.log.CommandVersion() < raftfsm.Version13 { // such a cluster does not refuse it
 		return errUntrue
 	}
+	for _, member := range w.oracle.membersOf(share) {
+		w.oracle.orders.give(deleteReplica, w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
+	}
 	force := !w.oracle.hostOf(r).on() && !isSource
 	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: force})
 	return err
@@ -86,14 +98,14 @@ func (w *world) allow(args []string) error {
 		ShareId: w.oracle.share(args[0]).GetId(), AccessType: "ip", AccessTo: args[1], AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW,
 	})
 	if err == nil {
-		w.oracle.denials.allowed[args[1]] = rule
+		w.oracle.denials.allowed[args[1]] = allowance{rule, time.Now()}
 	}
 	return err
 }
 
 func (w *world) deny(args []string) error {
-	rule := w.oracle.denials.allowed[args[0]]
-	if rule == nil {
+	rule, allowed := w.oracle.denials.allowed[args[0]]
+	if !allowed {
 		return errUntrue
 	}
 	_, err := ask(w, w.api.AccessRules.DenyAccess, &tarnv1.GetRequest{Id: rule.GetId()})
@@ -104,19 +116,26 @@ func (w *world) deny(args []string) error {
 }
 
 func (w *world) promote(args []string) error {
-	target := w.oracle.replicaOn(w.oracle.share(args[0]), w.machine(args[1]))
+	target := w.replicaNamed(args)
 	_, err := ask(w, w.api.Replicas.PromoteReplica, &tarnv1.PromoteReplicaRequest{Id: target.GetId(), OpId: uuid.NewString()})
 	return err
 }
 
-// force attests that the owner's host is off, if it is.
+// force attests that the owner's host is off, if it is. A third argument is its max_loss.
 func (w *world) force(args []string) error {
-	share := w.oracle.share(args[0])
-	owner, target := w.oracle.hostOf(w.oracle.ownerOf(share)), w.oracle.replicaOn(share, w.machine(args[1]))
-	_, err := ask(w, w.api.Replicas.PromoteReplica, &tarnv1.PromoteReplicaRequest{
-		Id: target.GetId(), OpId: uuid.NewString(), Force: true, Consent: &tarnv1.Consent{Reason: "simulation"},
-		AttestHostIsDown: owner != nil && !owner.on(),
-	})
+	owner, target := w.oracle.hostOf(w.oracle.ownerOf(w.oracle.share(args[0]))), w.replicaNamed(args)
+	req := &tarnv1.PromoteReplicaRequest{Id: target.GetId(), OpId: uuid.NewString(), Force: true, Consent: &tarnv1.Consent{Reason: "simulation"}}
+	var said forecast
+	if w.oracle.instants.promised[target.GetId()] {
+		plan, _ := ask(w, w.api.Replicas.PreviewPromotion, &tarnv1.GetRequest{Id: target.GetId()}) // the promotion fails in the same way
+		said.noInstant = forecastOf(plan.GetOwnerSilent().GetLoss()).noInstant
+	}
+	if len(args) > 2 {
+		said.longest = new(time.Since(ago(args[2]).AsTime()))
+		req.Consent.MaxLoss = durationpb.New(*said.longest)
+	}
+	w.oracle.forecasts[req.GetOpId()], req.AttestHostIsDown = said, owner != nil && !owner.on()
+	_, err := ask(w, w.api.Replicas.PromoteReplica, req)
 	return err
 }
 
@@ -140,6 +159,13 @@ func (w *world) failOver(args []string) error {
 		return cmp.Or(err, fmt.Errorf("no share can move: %v", plan.GetPlan().GetShares()))
 	}
 	w.oracle.checkForecast(plan.GetPlan())
+	for _, consent := range plan.GetConsents() {
+		for _, s := range plan.GetPlan().GetShares() {
+			if s.GetShareId() == consent.GetShareId() {
+				w.oracle.forecasts[consent.GetOpId()] = forecastOf(s.GetLoss())
+			}
+		}
+	}
 	req.DryRun, req.Consents, req.Reason = false, plan.GetConsents(), "simulation"
 	done, err := ask(w, w.api.Hosts.FailOverHost, req)
 	for _, refusal := range done.GetRefusals() {
@@ -157,7 +183,12 @@ func (w *world) takeOver(args []string) error {
 	}
 	api := w.clientOf(survivor)
 	defer api.Close()
-	if _, err := ask(w, api.Operator.TakeOver, &tarnv1.TakeOverRequest{Off: []string{other.name}}); err != nil {
+	req := &tarnv1.TakeOverRequest{Off: []string{other.name}}
+	_, err := ask(w, api.Operator.TakeOver, req)
+	for tries := 1; tries < 4 && connect.CodeOf(err) == connect.CodeDeadlineExceeded; tries++ {
+		_, err = ask(w, api.Operator.TakeOver, req)
+	}
+	if err != nil {
 		return err
 	}
 	w.oracle.tookOver(survivor, other)
@@ -165,12 +196,21 @@ func (w *world) takeOver(args []string) error {
 	return w.failOver([]string{other.name})
 }
 
+// replaceHost drains the first host to the second.
+func (w *world) replaceHost(args []string) error {
+	w.oracle.hadMaintenance = true
+	_, err := ask(w, w.api.Hosts.ReplaceHost, &tarnv1.ReplaceHostRequest{Id: args[0], By: args[1], Reason: "simulation"})
+	return err
+}
+
 func (w *world) drain(args []string) error {
+	w.oracle.hadMaintenance = true
 	_, err := ask(w, w.api.Hosts.DrainHost, &tarnv1.DisableHostRequest{Id: args[0], Reason: "simulation"})
 	return err
 }
 
 func (w *world) evacuate(args []string) error {
+	w.oracle.hadMaintenance = true
 	_, err := ask(w, w.api.Hosts.Evacuate, &tarnv1.MoveSharesRequest{HostId: args[0]})
 	return err
 }
@@ -187,7 +227,9 @@ func (w *world) removeHost(args []string) error {
 		return errUntrue
 	}
 	for _, share := range w.oracle.shares() {
-		_ = w.deleteReplica(w.oracle.replicaOn(share, m)) // the removal names a replica that is left
+		for _, pool := range w.poolsOf(m) {
+			_ = w.deleteReplica(w.oracle.replicaIn(share, place{m, pool})) // the removal names a replica that is left
+		}
 	}
 	w.wait(time.Second)
 	_, err := ask(w, w.api.Hosts.RemoveHost, &tarnv1.GetRequest{Id: m.host.id})
@@ -200,7 +242,7 @@ func (w *world) recoverShare(args []string) error {
 	if !w.oracle.isLostAtHome(share) {
 		return errUntrue
 	}
-	req := &tarnv1.RecoverSharesRequest{FromHost: "box", Names: []string{share.GetId()}, ToHost: args[1], DryRun: true}
+	req := &tarnv1.RecoverSharesRequest{FromHost: "box", Names: []string{share.GetId()}, ToHost: w.place(args[1]).String(), DryRun: true}
 	plan, err := ask(w, w.api.Replicas.RecoverShares, req)
 	for begun := time.Now(); !canRecover(plan, share) && time.Since(begun) < 20*time.Second && w.verdict == nil; {
 		w.wait(5 * time.Second)
@@ -209,7 +251,7 @@ func (w *world) recoverShare(args []string) error {
 	if !canRecover(plan, share) {
 		return cmp.Or(err, fmt.Errorf("it cannot come back: %v", plan))
 	}
-	w.oracle.recovers(share, plan.GetShares()[0].GetMoment().AsTime())
+	w.oracle.recovers(share, plan.GetShares()[0])
 	req.DryRun = false
 	_, err = ask(w, w.api.Replicas.RecoverShares, req)
 	return err

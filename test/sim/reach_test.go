@@ -72,6 +72,14 @@ func (w *world) isLed(m *machine) bool {
 	return m.works() && len(quorum) > 0 && !slices.ContainsFunc(quorum, func(n *machine) bool { return !w.linked(m, n) })
 }
 
+// isHealthy reports whether all machines work, and all links.
+func (w *world) isHealthy() bool {
+	troubled := func(m *machine) bool {
+		return !m.works() || m.host.any() || !w.oracle.isMember(m) || w.oracle.needsInvitation(m)
+	}
+	return len(w.net.dropped)+len(w.net.blocked) == 0 && len(w.quorum()) == len(w.nodes) && w.oracle.absent == nil && !slices.ContainsFunc(w.hosts, troubled)
+}
+
 // isGone reports whether a host is off, or has lost all its links.
 func (w *world) isGone(m *machine) bool {
 	return !slices.ContainsFunc(w.machines, func(o *machine) bool { return o != m && !w.apart(m, o) })

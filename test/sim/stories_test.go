@@ -288,3 +288,29 @@ func TestStandbyIsMountedWritable(t *testing.T) {
 		30s await
 	`)
 }
+
+func TestDenialWhileTheRightCannotBeSaved(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s allow a 10.0.0.0/24
+		0s calm
+		0s freeze s1 rights
+		0s deny 10.0.0.0/24
+		3s isolate s1
+		0s crash s1
+		10s wait
+	`)
+}
+
+func TestLeaderIsLostWithTheOwner(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, LongLeases: true}, `
+		0s share a s1 dr auto
+		0s on-isolation a stop
+		0s copy a s2
+		0s calm
+		0s isolate s1
+		0s off-leader
+		14s force a s2
+		20s wait
+	`)
+}

@@ -140,3 +140,20 @@ func TestMemberWithoutClientsStaysClosed(t *testing.T) {
 		20s force a s1
 	`)
 }
+
+func TestTreeChangesAfterTheInstantOfItsCopy(t *testing.T) {
+	for _, change := range []string{"zfs-destroy a/m/n", "zfs-rename a/m/n a/o"} {
+		t.Run(change, func(t *testing.T) {
+			replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+				0s tree a s1 s2 manual
+				0s one-instant a
+				0s calm
+				25s slow-member a/m 5m
+				10s `+change+`
+				70s off s1
+				10s force a s2
+				20s wait
+			`)
+		})
+	}
+}

@@ -25,13 +25,12 @@ var treeEvents = []event{
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
 	{"tree-with-closed-member", 0, nil, (*world).createTreeWithClosedMember},
 	{"one-instant", 0, nil, (*world).askForOneInstant},
-	{"slow-member", 0, nil, (*world).slowMember},
+	{"backup", 0, nil, (*world).createBackup},
+	{"slow-member", 0, chooser.datasetAndDelay, (*world).slowMember},
 }
 
 func (w *world) askForOneInstant(args []string) error {
-	req := &tarnv1.SetShareSpecsRequest{Id: w.oracle.share(args[0]).GetId(), ExtraSpecs: map[string]string{"tarn:one_instant": "true"}}
-	_, err := ask(w, w.api.Shares.SetShareSpecs, req)
-	return err
+	return w.setSpecs(args[0], map[string]string{"tarn:one_instant": "true"})
 }
 
 // slowMember takes a dataset, and the time for which no increment of it arrives.
@@ -41,25 +40,45 @@ func (w *world) slowMember(args []string) error {
 	return err
 }
 
-// createTree takes the tree's name, its host, the host of its first copy, and auto or manual. It acts like `tarn replicate -r`.
-func (w *world) createTree(args []string) error { return w.createTreeFor(args, nil) }
+func (w *world) hasSlowMember() bool {
+	for _, until := range w.slowMembers.Range {
+		if time.Now().Before(until.(time.Time)) {
+			return true
+		}
+	}
+	return false
+}
+
+// createTree takes the tree's name, its host, the place of its first copy, and auto or manual. It acts like `tarn replicate -r`.
+func (w *world) createTree(args []string) error {
+	return w.createTreeFor(args, &tarnv1.ReplicateDatasetRequest{})
+}
+
+// createBackup is createTree with --backup.
+func (w *world) createBackup(args []string) error {
+	return w.createTreeFor(args, &tarnv1.ReplicateDatasetRequest{Backup: true})
+}
 
 // createTreeWithClosedMember is createTree with a client of the group, and a member m that has none.
 func (w *world) createTreeWithClosedMember(args []string) error {
 	w.oracle.denials.closed = poolName + "/" + args[0] + "/m"
-	return w.createTreeFor(args, []*tarnv1.ClientAccess{{Allow: []string{groupsClient}}, {Dataset: w.oracle.denials.closed, NoClients: true}})
+	access := []*tarnv1.ClientAccess{{Allow: []string{groupsClient}}, {Dataset: w.oracle.denials.closed, NoClients: true}}
+	return w.createTreeFor(args, &tarnv1.ReplicateDatasetRequest{Access: access})
 }
 
-func (w *world) createTreeFor(args []string, access []*tarnv1.ClientAccess) error {
+func (w *world) createTreeFor(args []string, req *tarnv1.ReplicateDatasetRequest) error {
 	name, pool := args[0], w.machine(args[1]).host.pool.Load()
 	for _, dataset := range []string{name, name + "/m", name + "/m/n"} {
 		w.must(createDataset(pool, dataset))
 	}
-	res := w.replicate(&tarnv1.ReplicateDatasetRequest{
-		Dataset: poolName + "/" + name, FromHost: args[1], ToHost: args[2], Recursive: true, Keep: "1m:all",
-		MaxWait: durationpb.New(planningTime), Access: access,
-	})
-	if w.machine(args[2]).host.offsite { // with the default RPO it would rest for hours
+	req.Dataset, req.FromHost, req.ToHost = poolName+"/"+name, args[1], w.place(args[2]).String()
+	req.Recursive, req.Keep, req.MaxWait = true, defaultPolicy, durationpb.New(planningTime)
+	isDistant := !w.place(args[2]).isFirst()
+	if isDistant {
+		req.KeepCopy = defaultPolicy
+	}
+	res := w.replicate(req)
+	if isDistant { // with the default RPO it would rest for hours
 		req := &tarnv1.SetReplicaOffsiteRequest{Id: res.GetReplica().GetId(), Offsite: &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}}
 		if _, err := ask(w, w.api.Replicas.SetReplicaOffsite, req); err != nil {
 			return err
@@ -87,7 +106,7 @@ func (w *world) replicate(req *tarnv1.ReplicateDatasetRequest) *tarnv1.Replicate
 }
 
 func createDataset(pool *memzfs.Host, name string) error {
-	return pool.Create(context.Background(), poolName+"/"+name, map[string]string{zfs.PropCanMount: "on"}, false)
+	return pool.Create(byTool, poolName+"/"+name, map[string]string{zfs.PropCanMount: "on"}, false)
 }
 
 // serverOf returns the host that takes writes to a dataset of a share, or nil.
@@ -108,7 +127,7 @@ func (w *world) changeTree(dataset string, command func(context.Context, *memzfs
 		return errUntrue
 	}
 	w.oracle.service.forget(m)
-	return command(context.Background(), m.host.pool.Load())
+	return w.oracle.byHand(func() error { return command(byTool, m.host.pool.Load()) })
 }
 
 func (w *world) zfsCreate(args []string) error {
@@ -117,7 +136,14 @@ func (w *world) zfsCreate(args []string) error {
 
 func (w *world) zfsRename(args []string) error {
 	return w.changeTree(args[0], func(ctx context.Context, pool *memzfs.Host) error {
-		return pool.Rename(ctx, poolName+"/"+args[0], poolName+"/"+args[1])
+		moved := pool.PeekTree(poolName + "/" + args[0])
+		if err := pool.Rename(ctx, poolName+"/"+args[0], poolName+"/"+args[1]); err != nil {
+			return err
+		}
+		for _, d := range moved {
+			w.oracle.instants.renames = append(w.oracle.instants.renames, rename{d.Local("tarn:share"), d.Name, time.Now()})
+		}
+		return nil
 	})
 }
 
@@ -128,7 +154,7 @@ func (w *world) zfsDestroy(args []string) error {
 			return err
 		}
 		for _, d := range doomed {
-			w.oracle.ledgerOf(d.Local("tarn:share")).writes = nil
+			w.oracle.ledgerOf(d.Local("tarn:share")).destroyed = time.Now()
 		}
 		return nil
 	})
@@ -164,16 +190,17 @@ func (w *world) renameNamesakes() {
 	}
 }
 
-// renameOrphans frees the name of a tree on the hosts whose replicas were deleted by force. Until a person has done that,
-// tarn makes no new copy there.
+// renameOrphans frees the name of a tree on the hosts whose replicas were deleted by force, or unmanaged. By datasets.md,
+// tarn makes no new copy there until a person has done that.
 func (w *world) renameOrphans() {
 	for _, m := range w.hosts {
 		for _, s := range w.oracle.shares() {
-			pool, name := m.host.pool.Load(), poolName+"/"+s.GetName()
-			d, _, exists := pool.Peek(name)
-			id := d.Local("tarn:replica")
-			if _, known := w.oracle.log.Replica(id); exists && id != "" && !known && !slices.Contains(pool.Mounted(), name) {
-				_ = pool.Rename(context.Background(), name, name+"-"+id) // the next look tries again
+			for _, poolName := range w.poolsOf(m) {
+				pool, name := m.host.pool.Load(), poolName+"/"+s.GetName()
+				d, _, exists := pool.Peek(name)
+				if _, known := w.oracle.log.Replica(strings.TrimPrefix(d.Local("tarn:replica"), "released.")); exists && !known && w.serverOf(s.GetName()) != m && d.Newest != "" {
+					_ = pool.Rename(byTool, name, name+"-"+uuid.NewString()) // the next look tries again
+				}
 			}
 		}
 	}
@@ -189,6 +216,13 @@ func (c chooser) datasets() (names []string) {
 		}
 	}
 	return names
+}
+
+func (c chooser) datasetAndDelay() []string {
+	if names := c.datasets(); len(names) > 0 {
+		return []string{pick(c.r, names), pick(c.r, []string{"30s", "2m"})}
+	}
+	return nil
 }
 
 func (c chooser) newDataset() []string {

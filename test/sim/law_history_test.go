@@ -1,0 +1,222 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// history checks each state that disappears from a pool.
+type history struct {
+	inventory
+	states         map[zfs.GUID]*state
+	policies       map[string][]*policy // by replica, oldest first
+	usersSnapshots map[zfs.GUID]usersSnapshot
+	// inherited has the states of the replicas that tarn has removed. Others have to keep them in their place.
+	inherited []*holding
+	// discarded has the versions that people have destroyed.
+	discarded []*version
+	// deliveries and localCopies are by replica.
+	localCopies map[string]bool
+	deliveries  map[string]*delivery
+}
+
+type usersSnapshot struct{ group, name string }
+
+func newHistory() history {
+	return history{
+		states: map[zfs.GUID]*state{}, policies: map[string][]*policy{}, usersSnapshots: map[zfs.GUID]usersSnapshot{},
+		deliveries: map[string]*delivery{}, localCopies: map[string]bool{},
+	}
+}
+
+// order is an operator's call that lets tarn destroy something. It counts even if it seems to have failed.
+type order struct {
+	kind orderKind
+	of   string
+}
+
+type orderKind int
+
+const (
+	deleteShare     orderKind = iota // of a share or member
+	deleteReplica                    // of a replica
+	unmanageReplica                  // of a replica
+	purgeOrphan                      // of a replica
+	purgeDivergent                   // of the GUID of a dataset
+	deleteSnapshot                   // of a usersSnapshot
+	endGrace                         // of a group
+)
+
+// orders has the time at which each was first given.
+type orders struct{ given map[order]time.Time }
+
+func (all orders) give(kind orderKind, of any) {
+	if o := (order{kind, fmt.Sprint(of)}); all.given[o].IsZero() {
+		all.given[o] = time.Now()
+	}
+}
+
+func (all orders) has(kind orderKind, of any) bool {
+	return !all.given[order{kind, fmt.Sprint(of)}].IsZero()
+}
+
+// isDue reports whether a host may carry out an order for a dataset.
+func (o *oracle) isDue(d *dataset, kind orderKind, of any) bool {
+	at, given := o.orders.given[order{kind, fmt.Sprint(of)}]
+	return given && time.Since(at) >= o.holdOf(d)
+}
+
+// holdOf returns the time for which the host of a dataset delays all destruction.
+func (o *oracle) holdOf(d *dataset) time.Duration {
+	if d.machine.host.offsite {
+		return o.w.cluster.holdTime()
+	}
+	return 0
+}
+
+// isPurged reports whether an operator has ordered the end of a dataset, whatever it has.
+func (o *oracle) isPurged(d *dataset) bool {
+	if d.aside {
+		return o.isDue(d, purgeDivergent, d.guid)
+	}
+	return o.isDue(d, purgeOrphan, d.replica) || o.isDue(d, deleteShare, d.share)
+}
+
+func (o *oracle) noteUsersSnapshots() {
+	for snap := range o.log.Snapshots() {
+		root, _ := o.log.Snapshot(snap.GetGroupSnapshotId())
+		if root == nil {
+			root = snap
+		}
+		if guid := zfs.GUID(snap.GetGuid()); guid != 0 && !snap.GetDeleting() {
+			o.history.usersSnapshots[guid] = usersSnapshot{o.groupOf(snap.GetShareId()), root.GetName()}
+		}
+	}
+}
+
+// isUsers reports whether a state is a user's snapshot that its host may not delete.
+func (o *oracle) isUsers(h *holding) bool {
+	snap, is := o.history.usersSnapshots[h.guid]
+	return is && !o.isDue(h.in, deleteSnapshot, snap)
+}
+
+// updateInventory returns the states that the pools have lost since its last call.
+func (o *oracle) updateInventory() (gone []*holding) {
+	before := o.history.holdings
+	o.history.inventory = o.takeInventory()
+	for key, h := range before {
+		if now := o.history.holdings[key]; h.version != nil && (now == nil || !now.version.includes(h.version)) {
+			gone = append(gone, h)
+		}
+	}
+	return gone
+}
+
+// checkHistory demands a reason for each state that a pool has lost.
+func (o *oracle) checkHistory() {
+	gone, ordered := o.updateInventory(), false
+	for _, h := range gone {
+		if o.isPurged(h.in) {
+			o.history.discarded = append(o.history.discarded, h.version)
+		}
+	}
+	for _, h := range gone {
+		if ordered = ordered || o.isPurged(h.in) || o.isDue(h.in, deleteReplica, h.in.replica); !o.isPurged(h.in) {
+			o.checkLastCopy(h)
+			o.checkReason(h)
+		}
+	}
+	if len(gone) > 0 {
+		o.checkInherited(ordered)
+	}
+}
+
+// byHand runs a command of a person or of another tool, which may destroy what it likes.
+func (o *oracle) byHand(command func() error) error {
+	o.checkHistory()
+	err := command()
+	gone := o.updateInventory()
+	for _, h := range gone {
+		o.history.discarded = append(o.history.discarded, h.version)
+		for _, d := range o.history.deliveries {
+			delete(d.due, h)
+		}
+	}
+	o.checkInherited(len(gone) > 0)
+	return err
+}
+
+// checkLastCopy demands that a confirmed write stays on some pool, or a later version of its files. A person who deletes a
+// copy gives up only the writes that were discarded elsewhere before.
+func (o *oracle) checkLastCopy(h *holding) {
+	givenUp := o.isDue(h.in, deleteReplica, h.in.replica) &&
+		slices.ContainsFunc(o.history.discarded, func(v *version) bool { return v.includes(h.version) })
+	if !givenUp && !o.history.has(func(other *holding) bool { return other.version.includes(h.version) }) {
+		o.w.broken(writesAreKept, "%s has destroyed the last copy of %s, in %s", h.in.place, o.describe(h.version), h.in.name)
+	}
+}
+
+// checkReason goes through the reasons of docs/reference/history.md for which tarn deletes a snapshot.
+func (o *oracle) checkReason(h *holding) {
+	d := h.in
+	if h.guid == 0 || o.history.has(func(other *holding) bool {
+		return other.guid != 0 && other.version == h.version && other.in.place == d.place
+	}) {
+		return
+	}
+	replica, stays := o.log.Replica(d.replica)
+	switch deleted := o.isDue(d, deleteReplica, d.replica); {
+	case deleted && !d.aside:
+	case d.machine.host.offsite && (h.replaced.IsZero() || time.Since(h.replaced) < o.holdOf(d)-tick):
+		o.w.broken(holdTimeIsKept, "%s has destroyed %s within its hold time", d.place, o.describe(h.version))
+	case d.aside:
+		o.w.broken(historyIsKept, "%s has destroyed %s in the divergent copy %s", d.place, o.describe(h.version), d.name)
+	case o.whyKept(h) == "":
+	case !d.distant && (!stays || replica.GetStatus() == tarnv1.Status_STATUS_DELETING):
+		o.history.inherited = append(o.history.inherited, h)
+	case d.active && d.machine.host.wasFull && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
+	default:
+		o.w.broken(historyIsKept, "%s has destroyed %s, %s", d.place, o.describe(h.version), o.whyKept(h))
+	}
+}
+
+// whyKept returns why a state has to stay, or "".
+func (o *oracle) whyKept(h *holding) string {
+	switch rules := o.rulesThatKeep(h); {
+	case o.isUsers(h):
+		return "a user's snapshot"
+	case h.madeOn == h.in.place:
+		return "another tool's snapshot of the active replica"
+	case len(rules) > 0:
+		return fmt.Sprint("which the rule ", rules[0], " keeps")
+	}
+	return ""
+}
+
+// checkInherited demands that a replica at home has each state of a replica that tarn has removed, unless a person has just
+// destroyed some. For a periodic state, a later one before the next boundary will do, since that is the one that a policy keeps.
+func (o *oracle) checkInherited(byPerson bool) {
+	o.history.inherited = slices.DeleteFunc(o.history.inherited, func(h *holding) bool {
+		why, rules := o.whyKept(h), o.rulesThatKeep(h)
+		replaces := func(other *holding) bool {
+			return !slices.ContainsFunc(rules, func(r rule) bool {
+				return r.distance == 0 || !other.version.includes(h.version) || other.creation.After(r.slotOf(h.creation))
+			})
+		}
+		standsIn := func(other *holding) bool {
+			periodic := !h.foreign && !o.isUsers(h) && other.guid != 0 && other.in.share == h.in.share
+			return !other.in.distant && (other.version == h.version || periodic && replaces(other))
+		}
+		if why != "" && o.history.has(standsIn) {
+			return false
+		}
+		if why != "" && !byPerson {
+			o.w.broken(historyIsKept, "tarn has removed the replica on %s, and no other has %s, %s", h.in.place, o.describe(h.version), why)
+		}
+		return true
+	})
+}

@@ -1,0 +1,91 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// A plot aims random events at a critical moment, which single events seldom reach. It is a list of stages.
+type plot []stage
+
+// stage is one of some events, after a pause of up to longest. It is left out if none of them is possible.
+type stage struct {
+	longest time.Duration
+	target  target
+	events  string
+}
+
+// target says which hosts the events of a stage choose from.
+type target int
+
+const (
+	anyMachine target = iota
+	theOwner
+	aCopy
+	firstOwner // the owner at the beginning of the plot
+)
+
+const (
+	operations = "promote promote force revert revert revert-to drain copy delete-copy snapshot drop-snapshot deny evacuate purge recover-at"
+	strikes    = "off off off-leader crash isolate lag tear fill busy slow-unmounts lose-pool freeze tool-snapshot cancel revert revert snapshot force zfs-rename"
+	delays     = "lag lag tear fill stop slow-member slow-member slow-member pause-writes wait"
+	changes    = "snapshot snapshot deny deny keep-copy tool-snapshot zfs-destroy zfs-destroy zfs-rename zfs-rename zfs-create pause-writes wait"
+	departures = "off off off off isolate shut-down lose-pool"
+	failovers  = "fail-over fail-over force force-within take-over take-over recover await"
+	returns    = "boot boot mend-links mend-disks"
+)
+
+var plots = []plot{
+	// A fault strikes a running operation.
+	{{3 * time.Second, anyMachine, operations}, {100 * time.Millisecond, anyMachine, strikes}, {time.Second, anyMachine, strikes}},
+	{{3 * time.Second, anyMachine, "off busy slow-unmounts lag tear"}, {20 * time.Second, anyMachine, operations}, {0, anyMachine, operations}},
+	// The owner is lost while a copy is behind.
+	{
+		{20 * time.Second, aCopy, delays}, {10 * time.Second, theOwner, changes}, {90 * time.Second, theOwner, departures},
+		{15 * time.Second, anyMachine, failovers}, {20 * time.Second, anyMachine, returns}, {20 * time.Second, anyMachine, "purge acknowledge delete-copy wait"},
+	},
+	// Its successor decides something, and is lost before the first owner is back.
+	{
+		{10 * time.Second, theOwner, "off"}, {15 * time.Second, anyMachine, failovers}, {15 * time.Second, theOwner, changes},
+		{20 * time.Second, theOwner, "off"}, {time.Second, firstOwner, "boot"}, {15 * time.Second, anyMachine, failovers},
+	},
+	// Replicas get different histories, and tarn removes one of them.
+	{
+		{time.Second, theOwner, "tool-timer tool-timer keep-copy keep replicas"}, {60 * time.Second, aCopy, "keep-copy snapshot off lag wait wait"},
+		{90 * time.Second, aCopy, "drain drain replace boot"}, {30 * time.Second, anyMachine, strikes + " wait wait wait wait wait wait"},
+	},
+}
+
+// playPlot yields the steps of a plot, and returns their number, or -1 if the schedule has ended.
+func (c chooser) playPlot(p plot, yield func(step) bool) (steps int) {
+	first := c.hostsOf(theOwner)
+	for _, s := range p {
+		if s.longest > 0 && !yield(step{pause: c.pause(s.longest), event: "wait"}) {
+			return -1
+		}
+		if c.aim = c.hostsOf(s.target); s.target == firstOwner {
+			c.aim = first
+		}
+		var choices []step
+		for _, name := range strings.Fields(s.events) {
+			if args := c.eventNamed(name).draw(c); args != nil {
+				choices = append(choices, step{event: name, args: args})
+			}
+		}
+		if steps++; len(choices) > 0 && !yield(pick(c.r, choices)) {
+			return -1
+		}
+	}
+	return steps
+}
+
+// hostsOf returns the hosts that fit a target for any share, or nil for all machines.
+func (c chooser) hostsOf(t target) []*machine {
+	return slices.DeleteFunc(slices.Clone(c.hosts), func(m *machine) bool {
+		hasCopy := func(s *tarnv1.Share) bool { return slices.Contains(c.oracle.copiesOf(s), m) }
+		return !(t == theOwner && c.oracle.ownsShares(m) || t == aCopy && slices.ContainsFunc(c.oracle.shares(), hasCopy))
+	})
+}
