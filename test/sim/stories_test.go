@@ -308,6 +308,7 @@ func TestLeaderIsLostWithTheOwner(t *testing.T) {
 		0s on-isolation a stop
 		0s copy a s2
 		0s calm
+		0s slow-unmounts s1
 		0s isolate s1
 		0s off-leader
 		14s force a s2
