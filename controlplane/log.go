@@ -57,7 +57,8 @@ func (l *commandLog) Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm
 		cmd.Key = nil // An older member would ignore the idempotency key and apply a retry again.
 	}
 	verb := verbOf(cmd)
-	data, err := proto.Marshal(cmd)
+	// An older node stores a field that it does not know as it comes, and its hash has to equal that of a newer one.
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("encode command: %w", err)
 	}

@@ -1,8 +1,10 @@
 package controlplane
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"strconv"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -19,6 +21,7 @@ type overtaken struct {
 	fsm    *raftfsm.FSM
 	stored uint64
 	index  uint64
+	last   []byte
 }
 
 func (l *overtaken) ID() string                                { return "n" }
@@ -27,6 +30,7 @@ func (l *overtaken) ReadIndex(context.Context) (uint64, error) { return l.index,
 
 func (l *overtaken) Propose(_ context.Context, data []byte) (any, uint64, error) {
 	l.index++
+	l.last = data
 	return l.fsm.Apply(&raft.Log{Index: l.index, Term: l.stored, Data: data}), l.index, nil
 }
 
@@ -83,5 +87,24 @@ func TestKeysWaitForTheClustersVersion(t *testing.T) {
 	send()
 	if !send().Repeated || counts["repeated"] != 1 {
 		t.Errorf("counted %v", counts)
+	}
+}
+
+// TestOlderNodeStoresTheBytesThatANewerOneHashes: it cannot sort a map in a field that it does not know.
+func TestOlderNodeStoresTheBytesThatANewerOneHashes(t *testing.T) {
+	fsm := raftfsm.New(raftfsm.Config{})
+	node := &overtaken{fsm: fsm, stored: 3}
+	log := &commandLog{node: node, gate: newVersionGate(fsm), counted: func(_, _ string) {}}
+	record := &tarnv1.DiscardedRecord{UnstatedLosses: map[string]*tarnv1.Loss{}}
+	for i := range 20 {
+		record.UnstatedLosses[strconv.Itoa(i)] = &tarnv1.Loss{}
+	}
+	batch := &raftv1.Transitions{Messages: []*tarnv1.UserMessage{{Id: "m", Discarded: record}}}
+	if _, err := log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: batch}}); err != nil {
+		t.Fatal(err)
+	}
+	hashed, err := proto.MarshalOptions{Deterministic: true}.Marshal(record)
+	if err != nil || !bytes.Contains(node.last, hashed) {
+		t.Errorf("the entry has the map in another order than the hash (%v)", err)
 	}
 }
