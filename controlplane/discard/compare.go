@@ -38,7 +38,10 @@ func Compare(fork, last *raftfsm.View) *tarnv1.DiscardedLog {
 func (c *comparison) findDenials() {
 	denied := c.out.GetDeniedRuleIds()
 	for record := range c.last.AuditRecords(0) {
-		if record.GetAction() == "deny_access" && record.GetResult() == "done" {
+		if record.GetAction() != "deny_access" || record.GetResult() != "done" {
+			continue
+		}
+		if rule, exists := c.last.AccessRule(record.GetObjectId()); !exists || rule.GetDenied() { // a caller may use an id again
 			denied = append(denied, record.GetObjectId())
 		}
 	}

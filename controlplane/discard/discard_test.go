@@ -334,3 +334,18 @@ func TestStoreKeepsALogUntilItIsRecorded(t *testing.T) {
 		t.Errorf("%v, %v, %v", rest, err, open().IDs())
 	}
 }
+
+func TestRuleWhoseIDWasDeniedLongAgoStays(t *testing.T) {
+	f := newFork(t, raftfsm.Version14)
+	f.kept.do(&raftv1.DenyAccess{Id: "stays"})
+	s, _ := f.kept.View().Share(f.share)
+	var applied []*raftv1.ReplicaTransition
+	for _, r := range f.kept.View().ReplicasOfShare(s.GetId()) {
+		applied = append(applied, &raftv1.ReplicaTransition{Id: r.GetId(), AppliedAccessRevision: new(s.GetAccessRevision())})
+	}
+	f.kept.do(&raftv1.Transitions{Replicas: applied}, f.allow("stays", "10.0.0.3"))
+	f.at, f.lost = f.kept.View(), branchOf(t, f.kept.View())
+	if text := f.kept.record(f.discarded()); f.kept.levelOf("stays") != rw {
+		t.Errorf("the client is denied, and the message is %s", text)
+	}
+}
