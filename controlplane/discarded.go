@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/discard"
@@ -47,7 +48,7 @@ func (n *Node) goOnAlone() error {
 }
 
 // noteDiscarded stores what the stopped log has decided since its takeover, before it is moved to aside.
-func (n *Node) noteDiscarded(store *discard.Store, aside string) error {
+func (n *Node) noteDiscarded(store *discard.Store, aside string, saidOff time.Time) error {
 	last, err := n.recoverAlone()
 	if err != nil {
 		return err
@@ -57,7 +58,7 @@ func (n *Node) noteDiscarded(store *discard.Store, aside string) error {
 		n.log.Warn("the state at the takeover is unknown, so not all discarded decisions can be named", "err", err)
 	}
 	log := discard.Compare(fork, last)
-	log.Server, log.Directory = cmp.Or(n.cfg.Name, n.cfg.Advertise), aside
+	log.Server, log.Directory, log.TakenOverAt = cmp.Or(n.cfg.Name, n.cfg.Advertise), aside, timestamppb.New(saidOff)
 	return store.Add(log)
 }
 

@@ -46,7 +46,7 @@ func (n *Node) openQuorum() error {
 	}
 	p, err := pair.Open(pair.Config{
 		Dir: RaftDir(n.cfg.DataDir), ID: n.id, Boot: cmp.Or(n.cfg.Machine, machine.Boot()), Cluster: n.consensus, Ask: n.peers.node, Logger: n.log,
-		SignOfLife: n.signs.Of, Discard: func(aside string) error { return n.noteDiscarded(store, aside) },
+		SignOfLife: n.signs.Of, Discard: func(aside string, saidOff time.Time) error { return n.noteDiscarded(store, aside, saidOff) },
 	}, n.goOnAlone)
 	n.quorum = &quorum{Pair: p, cfg: n.cfg, consensus: n.consensus, discarded: store}
 	return err

@@ -35,7 +35,7 @@ func (s *state) rolledBack(common zfs.GUID, last stream.LastWrite) bool {
 
 // followedOwner reports whether the lost snapshots belong to the history that the current owner
 // continues. After a forced promotion or a revert, a secondary may have snapshots that were abandoned
-// on purpose.
+// on purpose. So it may after a gap in the lineage, which two opposite takeovers leave.
 func (s *state) followedOwner(lost zfs.History) bool {
 	first, lineage := s.a.GetEpoch(), s.a.GetLineage()
 	for i, e := range slices.Backward(lineage) {
@@ -43,23 +43,14 @@ func (s *state) followedOwner(lost zfs.History) bool {
 			return true
 		}
 		first = min(first, e.GetEpoch())
-		if e.GetReverted() || i > 0 && lineage[i-1].GetOwnerReplicaId() != e.GetOwnerReplicaId() {
+		if e.GetReverted() || i > 0 && (lineage[i-1].GetOwnerReplicaId() != e.GetOwnerReplicaId() || lineage[i-1].GetEpoch()+1 < e.GetEpoch()) {
 			break
 		}
 	}
-	return !s.ofSkippedEpoch(lost.Newest()) && slices.ContainsFunc(s.f.versions, func(v zfs.Version) bool {
+	return slices.ContainsFunc(s.f.versions, func(v zfs.Version) bool {
 		epoch, _ := naming.Position(v.Name, s.a.GetShareId())
 		return epoch >= first
 	})
-}
-
-// ofSkippedEpoch reports whether the lineage leaves a snapshot's epoch out, as it does after each of two servers has
-// taken over from the other.
-func (s *state) ofSkippedEpoch(v zfs.Version) bool {
-	epoch, _ := naming.Position(v.Name, s.a.GetShareId())
-	lineage := s.a.GetLineage()
-	i := slices.IndexFunc(lineage, func(e *tarnv1.LineageEntry) bool { return e.GetEpoch() >= epoch })
-	return i > 0 && lineage[i].GetEpoch() > epoch
 }
 
 // forked handles the source's answer that it lacks this secondary's newest snapshot. The cause is

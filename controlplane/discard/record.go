@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -32,8 +29,8 @@ type Leader struct {
 	Decide func(context.Context, *raftv1.Command) error
 }
 
-// Record repeats the withdrawals of a discarded log, and then stores a message about it, unless it has decided
-// nothing. It does nothing once that message exists, and may be called again after any error.
+// Record repeats the withdrawals of a discarded log. Then it passes that log's epochs and stores a message about it, unless
+// it has decided nothing. It does nothing once that message exists, and may be called again after any error.
 func (l Leader) Record(ctx context.Context, log *tarnv1.DiscardedLog) error {
 	if _, recorded := l.View().Message(log.GetId()); recorded {
 		return nil
@@ -51,7 +48,7 @@ func (l Leader) Record(ctx context.Context, log *tarnv1.DiscardedLog) error {
 		}
 	}
 	v := l.View()
-	addLosses(d, v, log)
+	batch := &raftv1.Transitions{Shares: endEpochs(d, v, log)}
 	for _, k := range log.GetKeeps() {
 		r, exists := v.Replica(k.GetReplicaId())
 		if s, _ := v.Share(r.GetShareId()); exists && extraspec.Shorter(k.GetKeep(), extraspec.KeepText(s, r)) {
@@ -59,12 +56,12 @@ func (l Leader) Record(ctx context.Context, log *tarnv1.DiscardedLog) error {
 		}
 	}
 	d.RepeatedDecisions, d.OtherDecisions = cut(d.GetRepeatedDecisions()), cut(append(d.OtherDecisions, log.GetDecisions()...))
-	if len(d.GetRepeatedDecisions())+len(d.GetOtherDecisions())+len(d.GetKeeps())+len(d.GetUnstatedLosses()) == 0 {
+	if len(d.GetRepeatedDecisions())+len(d.GetOtherDecisions())+len(d.GetKeeps())+len(d.GetUnstatedLosses()) > 0 {
+		batch.Messages = []*tarnv1.UserMessage{message(log, d)}
+	} else if len(batch.GetShares()) == 0 {
 		return nil
 	}
-	return l.Decide(ctx, &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
-		Messages: []*tarnv1.UserMessage{message(log, d)},
-	}}})
+	return l.Decide(ctx, &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: batch}})
 }
 
 func (l Leader) repeat(ctx context.Context, r repetition) error {
@@ -90,52 +87,6 @@ func (l Leader) StateLosses(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func addLosses(d *tarnv1.DiscardedRecord, v *raftfsm.View, log *tarnv1.DiscardedLog) {
-	d.UnstatedLosses = map[string]*tarnv1.Loss{}
-	for _, theirs := range log.GetShares() {
-		s, _ := v.Share(theirs.GetId())
-		loss := lossOf(s, theirs.GetLineage())
-		if loss == nil {
-			continue
-		}
-		loss.Reason = "the takeover by " + log.GetServer() + " was discarded"
-		where := "`tarn replica divergent list` has"
-		if _, exists := v.Replica(loss.GetReplicaId()); !exists {
-			where = inOrphans
-		}
-		if d.UnstatedLosses[s.GetId()] = loss; !raftfsm.IsMember(s) {
-			d.OtherDecisions = append(d.OtherDecisions, fmt.Sprintf("%s was taken over at %s; it lacks the writes under that takeover, and %s any",
-				shareText(s), display.Stamp(loss.GetReport().GetKeptCreatedAt()), where))
-		}
-	}
-}
-
-// lossOf returns the loss of a share to which a discarded log gave another owner, or nil. The writes of a former owner
-// of the surviving log are no such loss: the promotion that replaced it has stated theirs.
-func lossOf(s *tarnv1.Share, theirs []*tarnv1.LineageEntry) *tarnv1.Loss {
-	f := s.GetFencing()
-	if len(f.GetLineage()) == 0 || raftfsm.Mirrored(s) {
-		return nil
-	}
-	void := slices.DeleteFunc(slices.Clone(theirs), func(e *tarnv1.LineageEntry) bool {
-		shared := e.GetEpoch() < f.GetLineage()[0].GetEpoch() ||
-			slices.ContainsFunc(f.GetLineage(), func(own *tarnv1.LineageEntry) bool { return proto.Equal(own, e) })
-		return shared || e.GetOwnerReplicaId() == f.GetOwnerReplicaId()
-	})
-	if !slices.ContainsFunc(void, func(e *tarnv1.LineageEntry) bool { return !e.GetReverted() }) {
-		return nil
-	}
-	first, last := void[0], void[len(void)-1]
-	goesOnIn := f.GetEpoch()
-	if last.GetEpoch() > goesOnIn {
-		goesOnIn = last.GetEpoch() + 1 // the share passes a foreign epoch
-	}
-	return &tarnv1.Loss{ReplicaId: last.GetOwnerReplicaId(), Discarded: true, Report: &tarnv1.LossReport{
-		EpochFrom: last.GetEpoch(), EpochTo: goesOnIn, KeptGuid: first.GetBaseGuid(), KeptCreatedAt: first.GetAt(),
-		LastKnownDirtyBytes: -1, Bound: "at_least",
-	}}
 }
 
 func cut(list []string) []string {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tarn/controlplane/consensus"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -68,7 +69,7 @@ func (s *server) start() {
 	var err error
 	cfg := Config{Dir: s.dir, ID: s.name, Boot: s.boot, Cluster: s, Ask: s.peer.answer, Logger: slog.New(slog.DiscardHandler)}
 	cfg.SignOfLife = func(string) *tarnv1.SignOfLife { return s.peer.sign }
-	cfg.Discard = func(string) error { s.discarded = []string{"log"}; return nil }
+	cfg.Discard = func(string, time.Time) error { s.discarded = []string{"log"}; return nil }
 	s.Pair, err = Open(cfg, func() error { s.members = []consensus.Server{member(s.name, true)}; return nil })
 	if err != nil {
 		s.t.Fatal(err)

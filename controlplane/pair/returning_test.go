@@ -54,7 +54,7 @@ func TestLogStaysUntilItsDecisionsAreNoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := s2.cfg
-	cfg.Discard = func(string) error { return errors.New("the disk is full") }
+	cfg.Discard = func(string, time.Time) error { return errors.New("the disk is full") }
 	_, err := Open(cfg, nil)
 	if aside, _ := filepath.Glob(s2.dir + ".before-*"); err == nil || len(aside) > 0 {
 		t.Errorf("%v, and it has put aside %v", err, aside)

@@ -128,7 +128,9 @@ type DiscardedLog struct {
 	Shares          []*DiscardedShare `protobuf:"bytes,9,rep,name=shares,proto3" json:"shares,omitempty"`
 	Keeps           []*DiscardedKeep  `protobuf:"bytes,10,rep,name=keeps,proto3" json:"keeps,omitempty"`
 	// The decisions that are not repeated, for people.
-	Decisions     []string `protobuf:"bytes,11,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	Decisions []string `protobuf:"bytes,11,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	// When that server was last told that the other one is off.
+	TakenOverAt   *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +238,13 @@ func (x *DiscardedLog) GetKeeps() []*DiscardedKeep {
 func (x *DiscardedLog) GetDecisions() []string {
 	if x != nil {
 		return x.Decisions
+	}
+	return nil
+}
+
+func (x *DiscardedLog) GetTakenOverAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TakenOverAt
 	}
 	return nil
 }
@@ -381,7 +390,7 @@ const file_tarn_v1_discarded_proto_rawDesc = "" +
 	"\x1cExchangeDiscardedLogsRequest\x12!\n" +
 	"\frecorded_ids\x18\x01 \x03(\tR\vrecordedIds\"J\n" +
 	"\x1dExchangeDiscardedLogsResponse\x12)\n" +
-	"\x04logs\x18\x01 \x03(\v2\x15.tarn.v1.DiscardedLogR\x04logs\"\xb7\x03\n" +
+	"\x04logs\x18\x01 \x03(\v2\x15.tarn.v1.DiscardedLogR\x04logs\"\xf7\x03\n" +
 	"\fDiscardedLog\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\tR\x06server\x12\x1c\n" +
@@ -394,7 +403,8 @@ const file_tarn_v1_discarded_proto_rawDesc = "" +
 	"\x06shares\x18\t \x03(\v2\x17.tarn.v1.DiscardedShareR\x06shares\x12,\n" +
 	"\x05keeps\x18\n" +
 	" \x03(\v2\x16.tarn.v1.DiscardedKeepR\x05keeps\x12\x1c\n" +
-	"\tdecisions\x18\v \x03(\tR\tdecisions\"\x8c\x01\n" +
+	"\tdecisions\x18\v \x03(\tR\tdecisions\x12>\n" +
+	"\rtaken_over_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\vtakenOverAt\"\x8c\x01\n" +
 	"\x10DiscardedRenewal\x12!\n" +
 	"\x04user\x18\x01 \x01(\v2\r.tarn.v1.UserR\x04user\x12#\n" +
 	"\n" +
@@ -431,24 +441,25 @@ var file_tarn_v1_discarded_proto_goTypes = []any{
 	nil,                                   // 5: tarn.v1.DiscardedShare.StricterSpecsEntry
 	(*User)(nil),                          // 6: tarn.v1.User
 	(*DiscardedKeep)(nil),                 // 7: tarn.v1.DiscardedKeep
-	(*LineageEntry)(nil),                  // 8: tarn.v1.LineageEntry
-	(*timestamppb.Timestamp)(nil),         // 9: google.protobuf.Timestamp
+	(*timestamppb.Timestamp)(nil),         // 8: google.protobuf.Timestamp
+	(*LineageEntry)(nil),                  // 9: tarn.v1.LineageEntry
 }
 var file_tarn_v1_discarded_proto_depIdxs = []int32{
-	2, // 0: tarn.v1.ExchangeDiscardedLogsResponse.logs:type_name -> tarn.v1.DiscardedLog
-	6, // 1: tarn.v1.DiscardedLog.revoked:type_name -> tarn.v1.User
-	3, // 2: tarn.v1.DiscardedLog.renewals:type_name -> tarn.v1.DiscardedRenewal
-	4, // 3: tarn.v1.DiscardedLog.shares:type_name -> tarn.v1.DiscardedShare
-	7, // 4: tarn.v1.DiscardedLog.keeps:type_name -> tarn.v1.DiscardedKeep
-	6, // 5: tarn.v1.DiscardedRenewal.user:type_name -> tarn.v1.User
-	8, // 6: tarn.v1.DiscardedShare.lineage:type_name -> tarn.v1.LineageEntry
-	5, // 7: tarn.v1.DiscardedShare.stricter_specs:type_name -> tarn.v1.DiscardedShare.StricterSpecsEntry
-	9, // 8: tarn.v1.DiscardedShare.restored_from:type_name -> google.protobuf.Timestamp
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	2,  // 0: tarn.v1.ExchangeDiscardedLogsResponse.logs:type_name -> tarn.v1.DiscardedLog
+	6,  // 1: tarn.v1.DiscardedLog.revoked:type_name -> tarn.v1.User
+	3,  // 2: tarn.v1.DiscardedLog.renewals:type_name -> tarn.v1.DiscardedRenewal
+	4,  // 3: tarn.v1.DiscardedLog.shares:type_name -> tarn.v1.DiscardedShare
+	7,  // 4: tarn.v1.DiscardedLog.keeps:type_name -> tarn.v1.DiscardedKeep
+	8,  // 5: tarn.v1.DiscardedLog.taken_over_at:type_name -> google.protobuf.Timestamp
+	6,  // 6: tarn.v1.DiscardedRenewal.user:type_name -> tarn.v1.User
+	9,  // 7: tarn.v1.DiscardedShare.lineage:type_name -> tarn.v1.LineageEntry
+	5,  // 8: tarn.v1.DiscardedShare.stricter_specs:type_name -> tarn.v1.DiscardedShare.StricterSpecsEntry
+	8,  // 9: tarn.v1.DiscardedShare.restored_from:type_name -> google.protobuf.Timestamp
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_discarded_proto_init() }
