@@ -14,7 +14,7 @@ import (
 // the divergent copy that holds the lost data, or until the former owner has returned without such data.
 
 // After a clean stop a loss is unlikely, but only the former owner can prove that there was none. Until then it is
-// unchecked, and nothing reports it.
+// unchecked, and is no problem.
 
 // maxLosses bounds the losses in a share's record; the oldest are dropped.
 const maxLosses = 16
@@ -142,9 +142,10 @@ func (s *state) expandLoss(share *tarnv1.Share, l *tarnv1.Loss) {
 }
 
 // IsCertain reports whether a loss is known to be one. Until its former owner is back, there may have been no writes.
+// That also holds if the bound is exact, since the final snapshot that the copy lacks may have no changed file.
 func (v *View) IsCertain(s *tarnv1.Share, l *tarnv1.Loss) bool {
 	r, _ := v.Replica(l.GetReplicaId())
-	return l.GetReport().GetBound() == "exact" || len(l.GetReport().GetLostSnapshots()) > 0 || copyHolding(r, l) != nil ||
+	return len(l.GetReport().GetLostSnapshots()) > 0 || copyHolding(r, l) != nil ||
 		slices.ContainsFunc(v.MembersOf(s), func(m *tarnv1.Share) bool {
 			own := partOf(l, m.GetLosses())
 			return own != nil && v.IsCertain(m, own)

@@ -193,18 +193,14 @@ func failover(v *raftfsm.View, s *tarnv1.Share, rec *tarnv1.AuditRecord, loss *t
 }
 
 func lossText(loss *tarnv1.LossReport) string {
-	fate := "may be lost"
-	if loss.GetBound() == "exact" {
-		fate = "are lost"
-	}
-	text := "writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " " + fate
+	text := "writes after " + loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339) + " may be lost"
 	switch {
 	case raftfsm.NothingLost(loss):
 		return "nothing was lost"
 	case loss.GetAfterCleanStop():
 		return "the former host had stopped cleanly, and the copy has all its writes up to then"
 	case loss.GetKeptCreatedAt() == nil:
-		text = "writes that had not reached the copy " + fate
+		text = "writes that had not reached the copy may be lost"
 	}
 	if loss.GetMember() != "" {
 		text += " in its member " + quoted(loss.GetMember()) + ", which has lost most"

@@ -129,3 +129,60 @@ func TestGroupsLossNamesEachMemberWithItsOwnCopy(t *testing.T) {
 		}
 	}
 }
+
+func TestExactLossIsNoneIfTheFinalSnapshotHadNoChange(t *testing.T) {
+	for _, written := range []bool{false, true} {
+		w := two(t)
+		a := w.hosts["a"].data["s-a"]
+		w.hosts["b"].alone = true
+		w.must(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
+			Id: "s-b", OpId: "op", Mode: tarnv1.PromotionMode_PROMOTION_MODE_FORCED, Consent: &tarnv1.Consent{}, ExpectedEpoch: 1,
+		}}})
+		w.run(time.Minute)
+		s := w.group()
+		if len(s.GetLosses()) != 1 || s.GetLosses()[0].GetReport().GetBound() != "exact" || w.fsm.View().IsCertain(s, s.GetLosses()[0]) {
+			t.Fatalf("before the former owner has compared: %v", s)
+		}
+		if w.detailed, w.hosts["b"].alone = true, false; written {
+			a.aside = 1
+		}
+		w.run(time.Minute)
+		if s = w.group(); (len(s.GetLosses()) == 1) != written || written && !w.fsm.View().IsCertain(s, s.GetLosses()[0]) {
+			t.Errorf("written %v: the losses are %v", written, s.GetLosses())
+		}
+	}
+}
+
+func TestFailoverBackCountsFromTheSuccessorsActivation(t *testing.T) {
+	w := two(t)
+	w.loseA()
+	activated := w.fencing().GetLineage()[1].GetAt().AsTime()
+	w.run(time.Hour)
+	w.hosts["b"].cut = true
+	w.soft.Report(&tarnv1.ReportRequest{
+		HostId: "a", SessionId: w.hosts["a"].session, Sequence: w.hosts["a"].seq + 1, Full: true,
+		Replicas: []*tarnv1.ReplicaReport{{ReplicaId: "s-a", ShareId: "s", ObservedEpoch: 1, HeadGuid: 7, HeadCreatedAt: timestamppb.New(w.now)}},
+	}, w.now)
+	seen := w.soft.Snapshot(w.now, w.leases)
+	loss := Foresee(w.policy, w.fsm.View(), seen, w.replicaOn("s", "a")).Loss
+	if !loss.GetKeptCreatedAt().AsTime().Equal(activated) || loss.GetKeptAge().AsDuration() < time.Hour {
+		t.Errorf("the successor has served since %s, and the plan loses %v", activated, loss)
+	}
+}
+
+func TestCopyThatMeasuresNoLagLeavesInSync(t *testing.T) {
+	w := two(t)
+	w.hosts["b"].cut = true
+	w.lead()
+	for range 60 {
+		w.hosts["b"].seq++
+		w.soft.Report(&tarnv1.ReportRequest{
+			HostId: "b", SessionId: w.hosts["b"].session, Sequence: w.hosts["b"].seq, Full: true,
+			Replicas: []*tarnv1.ReplicaReport{{ReplicaId: "s-b", ShareId: "s"}},
+		}, w.now)
+		w.run(time.Second)
+	}
+	if r := w.replicaOn("s", "b"); r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+		t.Errorf("after a minute without a lag: %v", r)
+	}
+}
