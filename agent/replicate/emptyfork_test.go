@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -12,12 +14,16 @@ import (
 func TestFormerOwnerWithoutChangesPutsNothingAside(t *testing.T) {
 	for name, story := range map[string]struct {
 		written, last, hold string
-		aside               int
+		// takeover is when the other host took over, counted from the snapshots.
+		takeover time.Duration
+		aside    int
 	}{
-		"unchanged":         {last: naming.DivergentPrefix + "1", hold: naming.HoldDivergent},
-		"written":           {written: "lost\n", last: naming.DivergentPrefix + "1", hold: naming.HoldDivergent, aside: 1},
-		"a user's snapshot": {last: naming.UserPrefix + "wanted", hold: naming.HoldDivergent, aside: 1},
-		"held by a tool":    {last: "hourly", hold: "backup", aside: 1},
+		"unchanged":                    {last: naming.DivergentPrefix + "1", hold: naming.HoldDivergent},
+		"written":                      {written: "lost\n", last: naming.DivergentPrefix + "1", hold: naming.HoldDivergent, aside: 1},
+		"a user's snapshot":            {last: naming.UserPrefix + "wanted", hold: naming.HoldDivergent, aside: 1},
+		"held by a tool":               {last: "hourly", hold: "backup", takeover: -time.Hour, aside: 1},
+		"a tool's, of the owner":       {last: "hourly", hold: naming.HoldDivergent, takeover: time.Hour, aside: 1},
+		"a tool's, after the takeover": {last: "hourly", hold: naming.HoldDivergent, takeover: -time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			everywhere(t, func(t *testing.T, on maker) {
@@ -32,7 +38,10 @@ func TestFormerOwnerWithoutChangesPutsNothingAside(t *testing.T) {
 				c.must(a.fs.Snapshot(t.Context(), a.dataset()+"@"+naming.Replication(c.share, 1, 1000, time.Now())))
 				c.must(a.fs.Snapshot(t.Context(), a.dataset()+"@"+story.last))
 				c.must(a.fs.Hold(t.Context(), story.hold, a.dataset()+"@"+story.last))
-				lineage := []*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: a.replica}, {Epoch: 2, OwnerReplicaId: b.replica, BaseGuid: b.head()}}
+				lineage := []*tarnv1.LineageEntry{
+					{Epoch: 1, OwnerReplicaId: a.replica},
+					{Epoch: 2, OwnerReplicaId: b.replica, BaseGuid: b.head(), At: timestamppb.New(time.Now().Add(story.takeover))},
+				}
 				a.lease.set(0)
 				b.lease.set(2)
 				a.want, b.want = a.secondary(2, b), b.active(2)

@@ -66,7 +66,9 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 	group, _ := o.log.Share(o.groupOf(groupID))
 	return slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
 		l := o.ledgerOf(s.GetId())
-		return len(l.lost) > 0 || o.hasOrderedRevert(group) || slices.ContainsFunc(s.GetLosses(), func(loss *tarnv1.Loss) bool {
+		// "Those that another tool took before the failover are kept aside", says the manual.
+		toolsAside := o.history.has(func(h *holding) bool { return h.in.aside && h.in.share == s.GetId() && h.foreign })
+		return len(l.lost) > 0 || toolsAside || o.hasOrderedRevert(group) || slices.ContainsFunc(s.GetLosses(), func(loss *tarnv1.Loss) bool {
 			_, stays := o.log.Replica(loss.GetReplicaId())
 			return !stays || len(loss.GetReport().GetLostSnapshots()) > 0
 		})
