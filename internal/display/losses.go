@@ -43,6 +43,12 @@ func Loss(l *tarnv1.Loss) string {
 	return text
 }
 
+// UncheckedLoss describes a takeover after a clean stop, whose former owner has not returned yet.
+func UncheckedLoss(l *tarnv1.Loss) string {
+	return fmt.Sprintf("%s, epoch %d: %s; when the host of replica %s is back, tarn checks that it has not served since",
+		Stamp(l.GetAt()), l.GetReport().GetEpochTo(), NoKnownLoss, l.GetReplicaId())
+}
+
 func lostWrites(l *tarnv1.Loss) string {
 	text := "what was written after " + Stamp(l.GetReport().GetKeptCreatedAt())
 	if n := len(l.GetReport().GetLostSnapshots()); n > 0 {

@@ -11,7 +11,7 @@ import (
 )
 
 // lossesText describes a share's unacknowledged losses from forced promotions, and where the lost data
-// are kept.
+// are kept. It ends with those that are unchecked.
 func lossesText(s *tarnv1.Share) string {
 	var lines []string
 	for _, l := range s.GetLosses() {
@@ -19,6 +19,9 @@ func lossesText(s *tarnv1.Share) string {
 	}
 	if len(lines) > 0 {
 		lines = append(lines, fmt.Sprintf("seen? tarn share acknowledge-loss %s", s.GetId()))
+	}
+	for _, l := range s.GetUncheckedLosses() {
+		lines = append(lines, display.UncheckedLoss(l))
 	}
 	return strings.Join(lines, "\n")
 }
