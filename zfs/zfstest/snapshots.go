@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"tarn/zfs"
 )
@@ -276,6 +277,9 @@ func testCompare(t *testing.T, s *suite) {
 		{"idle", func() error { return nil }, zfs.ChangeNone, zfs.ChangeNone},
 		{"read", func() error { _, err := os.ReadFile(file); return err }, zfs.ChangeNone, zfs.ChangeAttributes},
 		{"mode", func() error { return os.Chmod(file, 0o600) }, zfs.ChangeAttributes, zfs.ChangeData},
+		{"time", func() error { return os.Chtimes(file, time.Time{}, time.Unix(1, 0)) }, zfs.ChangeAttributes, zfs.ChangeData},
+		{"emptied", func() error { return os.Truncate(file, 0) }, zfs.ChangeAttributes, zfs.ChangeData},
+		{"root", func() error { return os.Chmod(dir, 0o711) }, zfs.ChangeAttributes, zfs.ChangeData},
 		{"removed", func() error { return os.Remove(file) }, zfs.ChangeData, zfs.ChangeData},
 	} {
 		ok(t, step.do())
