@@ -180,6 +180,8 @@ func (t *copyTree) hasReceived(rep *tarnv1.Replica) bool {
 func (t *copyTree) wanted(rep *tarnv1.Replica, member string) string {
 	name, aside := t.name(member), t.name("tarn-moving-"+rep.GetId())
 	switch {
+	case t.holdsNameAbove(rep):
+		return aside
 	case rep.GetDataset() == name || !strings.HasPrefix(rep.GetDataset(), t.name("")):
 		return ""
 	case t.hasRoomFor(member):
@@ -188,6 +190,19 @@ func (t *copyTree) wanted(rep *tarnv1.Replica, member string) string {
 		return aside
 	}
 	return ""
+}
+
+// holdsNameAbove reports whether a copy lies in an empty parent that was made for it, and the copy of a member fails to get
+// that name. Such a parent goes when nothing is below it.
+func (t *copyTree) holdsNameAbove(rep *tarnv1.Replica) bool {
+	member, inside := strings.CutPrefix(rep.GetDataset(), t.name(""))
+	for above := path.Dir(member); inside && above != "."; above = path.Dir(above) {
+		if parent := t.byMember[above]; parent != rep && parent.GetWantedDataset() == t.name(above) && t.byDataset[t.name(above)] == nil {
+			share, _ := t.view.Share(parent.GetShareId())
+			return t.facts(share).report(parent.GetId()).GetError() != nil
+		}
+	}
+	return false
 }
 
 // isInTheWay reports whether a copy has the name of another member's, or keeps the copy of a former member
