@@ -258,7 +258,11 @@ func (w *Worker) updateNeighbours() {
 		w.cfg.Cadence.Set(t)
 		w.noticeTracking()
 	} else {
+		destroyed := w.s.a.GetOneInstant() && w.s.f.ds == nil && w.isTracked()
 		w.cfg.Cadence.Remove(w.cfg.ReplicaID)
+		if destroyed { // it stays a member until a copy has a round without it
+			w.cfg.Cadence.TakeGroup(w.s.a.GetGroupId())
+		}
 		w.publishFinal()
 	}
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.a.GetSource() != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tarn/controlplane/problem"
+	"tarn/controlplane/reconcile"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -41,16 +42,21 @@ func (c *core) addWorstMember(v *raftfsm.View, group *tarnv1.Share, r, out *tarn
 	out.Observed.WorstMember = cmp.Or(worst, slowest).GetName()
 }
 
-// servingAll extends served to groups: one that is served counts as not served if a member is not.
-func servingAll(v *raftfsm.View, served func(*tarnv1.Share) *tarnv1.Serving) func(*tarnv1.Share) *tarnv1.Serving {
+// servingAll extends served to groups: one that is served counts as not served if a member is not, unless that was destroyed.
+func servingAll(
+	v *raftfsm.View, report func(*tarnv1.Replica) *tarnv1.ReplicaReport, served func(*tarnv1.Share) *tarnv1.Serving,
+) func(*tarnv1.Share) *tarnv1.Serving {
 	return func(share *tarnv1.Share) *tarnv1.Serving {
+		if reconcile.Departs(v, share, report) {
+			return &tarnv1.Serving{State: tarnv1.ServingState_SERVING_STATE_CHANGING, Reason: "it is about to leave its group"}
+		}
 		whole := served(share)
 		if whole.GetState() != tarnv1.ServingState_SERVING_STATE_SERVED {
 			return whole
 		}
 		for _, m := range v.MembersOf(share) {
 			owner, _ := v.Replica(m.GetFencing().GetOwnerReplicaId())
-			if own := served(m); own.GetState() != whole.GetState() && raftfsm.HasData(owner) {
+			if own := served(m); own.GetState() != whole.GetState() && raftfsm.HasData(owner) && !reconcile.IsDestroyed(report(owner).GetError()) {
 				own.Reason = fmt.Sprintf("member %s: %s", problem.QuotedName(m), own.GetReason())
 				return own
 			}

@@ -28,7 +28,8 @@ func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leas
 	// This snapshot is as large as the cluster, and is needed only for shares that no replica may
 	// write.
 	heard := sync.OnceValue(func() *observe.Snapshot { return soft.Snapshot(now, leases) })
-	return servingAll(v, func(share *tarnv1.Share) *tarnv1.Serving {
+	report := func(r *tarnv1.Replica) *tarnv1.ReplicaReport { return soft.FreshReport(r, now) }
+	return servingAll(v, report, func(share *tarnv1.Share) *tarnv1.Serving {
 		o := reconcile.Owner{Now: now}
 		if r, ok := v.Replica(servingReplica(share, v, soft, now)); ok {
 			o.Replica, o.Heard, o.LeaseExpired = r, soft.Contact(r), leases.Expired(r.GetHostId(), wait, now)

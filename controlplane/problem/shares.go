@@ -254,6 +254,9 @@ func promiser(r *tarnv1.Replica) string {
 
 // checkMember finds the problems of a group's member. The counts have the group as one share.
 func (t *tally) checkMember(s *tarnv1.Share) {
+	if reconcile.Departs(t.View, s, t.lastReport) {
+		return
+	}
 	whole := t.out
 	t.out = &tarnv1.ClusterStatus{WorstLag: whole.GetWorstLag(), WorstLagReplicaId: whole.GetWorstLagReplicaId()}
 	replicas := t.View.ReplicasOfShare(s.GetId())

@@ -27,6 +27,9 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 	switch {
 	case p.GetConsent() == nil:
 		return false
+	case r.blocksPromotion(s, target):
+		r.cancelForDestroyed(s)
+		return true
 	case awaitsSecond(p.GetSecond()):
 		if expired {
 			r.cancel(s, p.GetOpId(), target.GetId(), "nobody else has agreed to it since "+stamp(p.GetSince().AsTime()), " Promote again, and let somebody else repeat it.")
@@ -123,7 +126,7 @@ func (r *round) mustForce(s *shareFacts, target *tarnv1.Replica) bool {
 	if f.GetProof() != unproved {
 		return r.silent(host) || r.ownerPoolStaysLost(s) || late && r.stalled(s) >= r.policy.StopTime || s.rolledBack(target)
 	}
-	if !late && r.obs.Heard(host) && !r.ownerPoolLost(s) {
+	if !late && r.obs.Heard(host) && !r.cannotStop(s) {
 		return false
 	}
 	proof, _ := r.proof(s)

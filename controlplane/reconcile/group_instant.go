@@ -15,7 +15,7 @@ import (
 // copy reports that of its instant. The copy keeps that shape until its instant moves on.
 
 const (
-	// departurePatience is how long a destroyed member stays for copies that are behind, unless the RPO is longer.
+	// departurePatience is how long a destroyed member stays for copies that are behind. One that receives gets the RPO.
 	departurePatience = 2 * time.Minute
 	// maxOffInstant limits LossReport.members_off_instant.
 	maxOffInstant = 20
@@ -78,25 +78,36 @@ func (r *round) holdsDepartures(group *shareFacts, departed []string) (holds boo
 	for _, m := range r.view.MembersOf(group.Share) {
 		staying[m.GetId()] = r.nameOn(m, owner)
 	}
+	late := false
 	for _, id := range departed {
 		m, _ := r.view.Share(id)
-		if delete(staying, id); !r.isJustDestroyed(r.facts(m)) {
+		if delete(staying, id); !r.isDestroyedWithin(r.facts(m), max(departurePatience, assignment.RPO(m))) {
 			return false
 		}
+		late = late || !r.isDestroyedWithin(r.facts(m), departurePatience)
 	}
 	for _, root := range group.replicas {
 		if canKeepInstant(group, root) && r.hasRoundOf(group, root, staying) {
 			return false
 		}
-		holds = holds || r.keepsShape(group, root)
+		holds = holds || r.keepsShape(group, root) && (!late || r.treeReceives(group, root))
 	}
 	return holds
 }
 
-func (r *round) isJustDestroyed(m *shareFacts) bool {
+// treeReceives reports whether any dataset of a copy has received data lately.
+func (r *round) treeReceives(group *shareFacts, root *tarnv1.Replica) bool {
+	for _, rep := range r.takers(group, root) {
+		if !r.receivesNothing(rep) {
+			return true
+		}
+	}
+	return !r.receivesNothing(root)
+}
+
+func (r *round) isDestroyedWithin(m *shareFacts, d time.Duration) bool {
 	missing := m.report(m.owner()).GetError()
-	return missing.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING &&
-		r.within(missing.GetSince(), max(departurePatience, assignment.RPO(m.Share)))
+	return missing.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && r.within(missing.GetSince(), d)
 }
 
 // hasRoundOf reports whether those members of a shape that have data beside root have all received a round of that shape.

@@ -48,10 +48,10 @@ func (r *round) poolFailoverDue(s *shareFacts) bool {
 	return extraspec.AutoFailover(s.GetExtraSpecs()) > 0 && r.ownerPoolStaysLost(s) && r.bestTarget(s).target != nil
 }
 
-// shareLeaseExpired reports whether, during a promotion, an owner with a lost pool can no longer hold
+// shareLeaseExpired reports whether, during a promotion, an owner with a lost pool or dataset can no longer hold
 // a lease for the share.
 func (r *round) shareLeaseExpired(s *shareFacts) bool {
-	return s.fenced() && r.ownerPoolLost(s) && r.obs.ShareLeaseExpired(s.fencing, r.policy.Wait(r.view))
+	return s.fenced() && r.cannotStop(s) && r.obs.ShareLeaseExpired(s.fencing, r.policy.Wait(r.view))
 }
 
 func (s *shareFacts) ownerPool() string {
