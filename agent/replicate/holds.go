@@ -11,6 +11,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -68,8 +69,8 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	var guesses map[string][]zfs.Version
-	if !w.upkeep.guessed {
-		guesses = w.s.unloggedHeads()
+	if w.noteFirstStep(); !w.upkeep.guessed {
+		guesses = w.s.unloggedHeads(w.upkeep.stepsFrom)
 	}
 	changed, err := w.cfg.Settle(ctx, w.cfg.ReplicaID, w.s.f.versions, guesses)
 	w.upkeep.guessed = (w.upkeep.guessed || err == nil) && !w.s.following() // a promoted replica knows no steps either
@@ -80,19 +81,31 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 // in the Raft log. It is twice the interval of the control plane's checkpoints.
 const unloggedFor = 2 * time.Minute
 
-// unloggedHeads returns, by peer, the snapshots that it may have received without the Raft log saying so.
-func (s *state) unloggedHeads() map[string][]zfs.Version {
+// noteFirstStep records which snapshots the active replica had before this process made its first step.
+func (w *Worker) noteFirstStep() {
+	if w.s.following() {
+		w.upkeep.guessed, w.upkeep.stepsFrom = false, 0
+	} else if w.upkeep.stepsFrom == 0 {
+		w.upkeep.stepsFrom = w.s.f.versions.Newest().CreateTXG + 1
+	}
+}
+
+// unloggedHeads returns, by peer, the snapshots before a transaction group that it may have received without the Raft log
+// saying so. Those are the first ones after its head, and the last ones, whose steps retention may not have settled. The
+// log has no head of a first copy, and an old one if there was no leader.
+func (s *state) unloggedHeads(before uint64) map[string][]zfs.Version {
 	heads := map[string][]zfs.Version{}
+	unsettled := 2 * pruneAfter * retention.Leisure(s.a, len(s.f.versions))
 	for _, p := range s.a.GetPeers() {
-		logged, ok := s.loggedHead(p)
-		next := slices.IndexFunc(s.f.versions, func(v zfs.Version) bool { return v.CreateTXG > logged.CreateTXG })
-		if !ok || next < 0 {
-			continue
-		}
-		later := s.f.versions[next:]
-		heads[p.GetReplicaId()] = slices.DeleteFunc(later.Snapshots(), func(v zfs.Version) bool {
-			return v.Creation.Sub(later[0].Creation) > unloggedFor || naming.IsForeign(v.Name)
+		logged, _ := s.loggedHead(p)
+		later := slices.DeleteFunc(s.f.versions.Snapshots(), func(v zfs.Version) bool {
+			return v.CreateTXG <= logged.CreateTXG || v.CreateTXG >= before || naming.IsForeign(v.Name)
 		})
+		for i, v := range later {
+			if v.Creation.Sub(later[0].Creation) <= unloggedFor || i >= len(later)-unsettled {
+				heads[p.GetReplicaId()] = append(heads[p.GetReplicaId()], v)
+			}
+		}
 	}
 	return heads
 }

@@ -32,6 +32,8 @@ type upkeep struct {
 	guessed bool      // Config.Settle has been told the unlogged heads
 	waiting int       // the states that only a former policy keeps
 	called  time.Time // when the copies were last asked to report their snapshots
+	// stepsFrom is the first transaction group of whose snapshots all steps are known. It is 0 on a copy.
+	stepsFrom uint64
 }
 
 // pruned describes the last successful run of retention.
@@ -48,6 +50,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	if !w.retains() || w.inPause() || w.backingOff(doPrune) {
 		return false
 	}
+	w.noteFirstStep()
 	pile := len(f.versions)-w.upkeep.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder
 	if !pile && now.Sub(w.upkeep.pruned.at) < w.maintainPause() && proto.Equal(w.s.a.GetKeep(), w.upkeep.pruned.keep) {
 		return false
