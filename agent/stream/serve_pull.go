@@ -155,6 +155,9 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 	if doubtful := naming.DoubtfulCursors(versions); len(doubtful) > 0 {
 		versions = slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return slices.Contains(doubtful, v) })
 	}
+	if _, here := find(versions, g.Until, false); g.Until != 0 && !here { // otherwise later states would be sent in its place
+		return plan{}, fmt.Errorf("find the last snapshot to send, %s: %w", g.Until, zfs.ErrNotExist)
+	}
 	if versions = upTo(versions, g.Until, req.Have); g.LastOnly {
 		versions = lastOnly(versions, req.Have)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -105,7 +106,7 @@ func (l *lender) Run(ctx context.Context) error {
 // look announces and reports the dataset's newest snapshot.
 func (l *lender) look(ctx context.Context) {
 	a, d := l.current()
-	d, head, err := l.find(ctx, a, d.Name)
+	d, head, err := l.find(ctx, a, d)
 	r := &tarnv1.ReplicaReport{
 		ReplicaId: a.GetReplicaId(), ShareId: a.GetShareId(), ObservedRole: a.GetRole(), ObservedEpoch: a.GetEpoch(), Ready: err == nil, HeadGuid: uint64(head.GUID), DirtyBytes: -1,
 	}
@@ -128,23 +129,54 @@ func (l *lender) look(ctx context.Context) {
 	}
 }
 
-// find returns the lent dataset, which was last known as name, and the last snapshot to send. It accepts only one of tarn's.
-func (l *lender) find(ctx context.Context, a *tarnv1.Assignment, name string) (zfs.Dataset, zfs.Version, error) {
-	guid := zfs.GUID(a.GetOffsite().GetLentGuid())
-	list, err := l.storage.Datasets(ctx, cmp.Or(name, a.GetPool()))
-	i := slices.IndexFunc(list, func(d zfs.Dataset) bool { share, _ := inventory.Owner(d); return d.GUID == guid && share != "" })
-	if i < 0 {
-		return zfs.Dataset{}, zfs.Version{}, cmp.Or(err, fmt.Errorf("pool %s no longer has the copy with the GUID %s", a.GetPool(), guid))
+// find returns the dataset to send from, which was last known as known, and the last snapshot to send.
+func (l *lender) find(ctx context.Context, a *tarnv1.Assignment, known zfs.Dataset) (zfs.Dataset, zfs.Version, error) {
+	guid := cmp.Or(known.GUID, zfs.GUID(a.GetOffsite().GetLentGuid()))
+	isLent := func(d zfs.Dataset) bool { return d.GUID == guid }
+	d, err := l.search(ctx, cmp.Or(known.Name, a.GetPool()), isLent)
+	if d.Name == "" && known.Name != "" { // it may have been put aside
+		d, err = l.search(ctx, a.GetPool(), isLent)
 	}
-	versions, err := l.storage.Versions(ctx, list[i].Name)
-	if until := zfs.GUID(a.GetOffsite().GetLentUntil()); until != 0 && err == nil {
-		last, kept := zfs.History(versions).Find(until)
-		if !kept {
-			err = fmt.Errorf("%s no longer has the state that was asked for: delete the new share, and recover another state", list[i].Name)
+	if d.Name == "" {
+		return d, zfs.Version{}, cmp.Or(err, fmt.Errorf("pool %s no longer has the copy with the GUID %s", a.GetPool(), guid))
+	}
+	if until := zfs.GUID(a.GetOffsite().GetLentUntil()); until != 0 {
+		return l.findState(ctx, d, until)
+	}
+	versions, err := l.storage.Versions(ctx, d.Name)
+	return d, zfs.History(versions).Newest(), err
+}
+
+// findState looks for a snapshot in a dataset and in its origins. A dataset that is put aside becomes a clone of its
+// successor, which takes over the snapshots up to the fork.
+func (l *lender) findState(ctx context.Context, lent zfs.Dataset, guid zfs.GUID) (zfs.Dataset, zfs.Version, error) {
+	share, _ := inventory.Owner(lent)
+	for d := lent; d.Name != ""; {
+		versions, err := l.storage.Versions(ctx, d.Name)
+		if state, kept := zfs.History(versions).Find(guid); kept || err != nil {
+			return d, state, err
 		}
-		return list[i], last, err
+		origin, _, cloned := strings.Cut(d.Origin, "@")
+		if !cloned {
+			break
+		}
+		d, err = l.search(ctx, origin, func(o zfs.Dataset) bool { of, _ := inventory.Owner(o); return o.Name == origin && of == share })
+		if err != nil {
+			return lent, zfs.Version{}, err
+		}
 	}
-	return list[i], zfs.History(versions).Newest(), err
+	return lent, zfs.Version{}, fmt.Errorf("%s no longer has the state that was asked for: delete the new share, and recover another state", lent.Name)
+}
+
+// search returns the first of tarn's datasets at or below top that fits, or the zero value.
+func (l *lender) search(ctx context.Context, top string, fits func(zfs.Dataset) bool) (zfs.Dataset, error) {
+	list, err := l.storage.Datasets(ctx, top)
+	for _, d := range list {
+		if share, _ := inventory.Owner(d); share != "" && fits(d) {
+			return d, nil
+		}
+	}
+	return zfs.Dataset{}, err
 }
 
 // grant returns the permission of a host to pull every snapshot of the dataset.
