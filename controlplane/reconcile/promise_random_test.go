@@ -81,6 +81,27 @@ func TestStoriesOfTheFleet(t *testing.T) {
 	}
 }
 
+func TestDrainEndsAlthoughItsFirstHeirIsLost(t *testing.T) {
+	f := newFleet(t, "a b c", firstChoice)
+	f.disturb("drain", "a")
+	heir := ""
+	for heir == "" {
+		f.run(tick)
+		for _, r := range f.fsm.View().ReplicasOfShare("alone") {
+			if r.GetHostId() != "a" && !raftfsm.IsOffsite(r) && r.GetLaunchedAt() != nil {
+				heir = r.GetHostId()
+			}
+		}
+	}
+	f.disturb("die", heir)
+	f.run(150 * time.Second)
+	f.disturb("drain", heir)
+	f.rest()
+	if f.replicaOn("alone", "a") != nil {
+		t.Errorf("the share is on %q", f.placement("alone"))
+	}
+}
+
 func (f *fleet) play(story string) {
 	share, rest, _ := strings.Cut(story, " ")
 	hosts := map[string]string{}

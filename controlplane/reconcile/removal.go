@@ -139,15 +139,15 @@ func (r *round) checkRemovals(s *shareFacts) {
 // checkRemoval returns the commands that are due for a replica with a removal check, and the reason if it has not
 // passed. A check that has passed is withdrawn as soon as the proof no longer holds.
 func (l *layout) checkRemoval(rep *tarnv1.Replica) (commands []*raftv1.Command, wait step) {
-	c := l.compare(rep)
-	wait = cmp.Or(l.awaitOwner(), l.awaitCopies(rep), c.objection(), c.awaitPins())
+	c, copies := l.compare(rep), l.with(rep).awaitCopies(rep)
+	wait = cmp.Or(l.awaitOwner(), copies, c.objection(), c.awaitPins())
 	verb, changed := &raftv1.CheckRemoval{Checks: map[string]*tarnv1.RemovalCheck{}}, false
 	for s, part := range l.parts(rep) {
 		check := &tarnv1.RemovalCheck{Challenge: cmp.Or(l.listOf(s, part).GetChallenge(), part.GetRemovalCheck().GetChallenge()), Passed: wait.why == nil}
 		verb.Checks[part.GetId()], changed = check, changed || !proto.Equal(check, part.GetRemovalCheck())
 	}
 	switch {
-	case !raftfsm.Mirrored(l.share.Share) && (l.awaitOwner().stuck || l.awaitCopies(rep).stuck):
+	case !raftfsm.Mirrored(l.share.Share) && (l.awaitOwner().stuck || copies.stuck):
 		verb.Cancel, changed = true, true
 	case c.refuted() && !c.unpinned || l.givenUp(rep.GetHostId()) || !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())):
 		return []*raftv1.Command{removal(rep, true)}, wait
@@ -158,6 +158,14 @@ func (l *layout) checkRemoval(rep *tarnv1.Replica) (commands []*raftv1.Command, 
 		commands = append(commands, &raftv1.Command{Verb: &raftv1.Command_CheckRemoval{CheckRemoval: verb}})
 	}
 	return commands, wait
+}
+
+// with returns the layout as it was before the deletion of rep began. Without rep, each replica that was made in its place
+// would count as a promised copy, and the second proof would take back what the first decides again.
+func (l *layout) with(rep *tarnv1.Replica) *layout {
+	before := *l
+	before.home = append(slices.Clone(l.home), rep)
+	return &before
 }
 
 // removal returns the command with which tarn deletes a replica, or with orphan only its record.
