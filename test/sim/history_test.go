@@ -181,7 +181,7 @@ func (w *world) askForReplicas(args []string) error {
 
 func (w *world) acknowledge(args []string) error {
 	s := w.oracle.share(args[0])
-	w.oracle.settleLosses(s.GetId())
+	w.oracle.settleLosses(s)
 	_, err := ask(w, w.api.Shares.AcknowledgeLoss, &tarnv1.AcknowledgeLossRequest{Id: s.GetId(), Epoch: s.GetFencing().GetEpoch()})
 	return err
 }
@@ -192,7 +192,7 @@ func (w *world) purge(args []string) error {
 	list, err := ask(w, w.api.Replicas.ListDivergentCopies, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 	for _, d := range list.GetDivergentCopies() {
 		if cmp.Or(d.GetGroupId(), d.GetShareId()) == group {
-			w.oracle.settleLosses(group)
+			w.oracle.settleLosses(w.oracle.shareWith(group))
 			w.oracle.orders.give(purgeDivergent, guidOf(d.GetGuid()))
 			_, refusal := ask(w, w.api.Replicas.PurgeDivergentCopy, &tarnv1.PurgeDivergentCopyRequest{Guid: d.GetGuid(), HostId: d.GetHostId(), Reason: "simulation"})
 			err = cmp.Or(err, refusal)
@@ -262,12 +262,13 @@ func (w *world) recoverAt(args []string) error {
 	req := &tarnv1.RecoverSharesRequest{
 		FromHost: args[1], Names: []string{s.GetId()}, ToHost: "s1#" + poolName, Into: poolName + "/" + recoveredName, At: ago(args[2]), DryRun: true,
 	}
+	before := w.oracle.history.statesOf(w.replicaNamed(args))
 	plan, err := ask(w, w.api.Replicas.RecoverShares, req)
 	if len(plan.GetShares()) != 1 || plan.GetShares()[0].GetObstacle() != "" {
 		return cmp.Or(err, fmt.Errorf("it cannot come back: %v", plan))
 	}
 	moment := plan.GetShares()[0].GetMoment().AsTime()
-	w.oracle.checkChosenForRecovery(w.replicaNamed(args), moment, req.GetAt().AsTime())
+	w.oracle.checkChosenForRecovery(before, moment, req.GetAt().AsTime())
 	req.DryRun = false
 	done, err := ask(w, w.api.Replicas.RecoverShares, req)
 	for _, made := range done.GetShares() {

@@ -15,6 +15,8 @@ type history struct {
 	states         map[zfs.GUID]*state
 	policies       map[string][]*policy // by replica, oldest first
 	usersSnapshots map[zfs.GUID]usersSnapshot
+	// keptStates has those of them that were ordinary states at first. An off-site or local copy may have skipped them.
+	keptStates map[zfs.GUID]bool
 	// inherited has the states of the replicas that tarn has removed. Others have to keep them in their place.
 	inherited []*holding
 	// discarded has the versions that people have destroyed.
@@ -29,7 +31,7 @@ type usersSnapshot struct{ group, name string }
 func newHistory() history {
 	return history{
 		states: map[zfs.GUID]*state{}, policies: map[string][]*policy{}, usersSnapshots: map[zfs.GUID]usersSnapshot{},
-		deliveries: map[string]*delivery{}, localCopies: map[string]bool{},
+		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{},
 	}
 }
 
@@ -94,6 +96,7 @@ func (o *oracle) noteUsersSnapshots() {
 		}
 		if guid := zfs.GUID(snap.GetGuid()); guid != 0 && !snap.GetDeleting() {
 			o.history.usersSnapshots[guid] = usersSnapshot{o.groupOf(snap.GetShareId()), root.GetName()}
+			o.history.keptStates[guid] = snap.GetFromHistory()
 		}
 	}
 }

@@ -119,6 +119,7 @@ func (o *oracle) checkLoss(l *ledger, m mount, missing []*version) {
 	if loss.unknown = o.voidedLog.covers(loss.last); loss.unknown || loss.settled {
 		return
 	}
+	loss.settled = l.settledAt.After(loss.last.at)
 	// An agent that has ended cleanly may be started again, and serve on unheard. Only its return can show that.
 	unchecked := func(l *tarnv1.Loss) bool { return statementOf(l).covers(loss.last) }
 	if loss.unchecked = slices.ContainsFunc(o.shareWith(m.share).GetUncheckedLosses(), unchecked); loss.unchecked {
@@ -132,9 +133,20 @@ func (o *oracle) checkLoss(l *ledger, m mount, missing []*version) {
 			o.w.broken(writesAreKept, "%s serves %s without the write of %s, whose loss was not stated", m.machine.name, o.nameOf(m.share), o.clock(v.at))
 		}
 	}
+	o.checkNotTooLong(l, m, loss)
 	// Earlier epochs are missing only if the target has never followed the last owner. Those losses had consents of their own.
 	if i := slices.IndexFunc(missing, func(v *version) bool { return v.epoch+1 == m.epoch }); i >= 0 {
 		o.checkConsent(m, &realLoss{first: missing[i], last: loss.last})
+	}
+}
+
+// checkNotTooLong demands that a stated loss begins no long time before the last write that was kept. A group's root states
+// the earliest time of its members.
+func (o *oracle) checkNotTooLong(l *ledger, m mount, loss *realLoss) {
+	kept := loss.first.parent
+	isClose := func(s statedLoss) bool { return s.covers(loss.first) && s.from.After(kept.at.Add(-longestLag)) }
+	if kept != nil && o.shareWith(m.share).GetTree() == nil && !slices.ContainsFunc(l.stated, isClose) {
+		o.w.broken(lossIsAsStated, "%s has kept the write of %s, and its loss is said to begin long before", o.nameOf(m.share), o.clock(kept.at))
 	}
 }
 
@@ -171,18 +183,21 @@ func (o *oracle) checkLossesStay() {
 	}
 }
 
-// eachLoss calls change for the real losses of all shares that fit.
-func (o *oracle) eachLoss(fits func(shareID string) bool, change func(*realLoss)) {
-	for id, l := range o.ledgers {
+func (o *oracle) eachLoss(change func(*realLoss)) {
+	for _, l := range o.ledgers {
 		for _, loss := range l.lost {
-			if fits(id) {
-				change(loss)
-			}
+			change(loss)
 		}
 	}
 }
 
 // settleLosses notes that an operator acknowledges the losses of a group, or purges their data.
-func (o *oracle) settleLosses(groupID string) {
-	o.eachLoss(func(id string) bool { return o.groupOf(id) == groupID }, func(l *realLoss) { l.settled = true })
+func (o *oracle) settleLosses(group *tarnv1.Share) {
+	for _, s := range o.membersOf(group) {
+		l := o.ledgerOf(s.GetId())
+		l.settledAt = time.Now()
+		for _, loss := range l.lost {
+			loss.settled = true
+		}
+	}
 }

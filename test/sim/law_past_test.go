@@ -99,11 +99,12 @@ func (o *oracle) checkRecovery(l *ledger, m mount, present *version, missing []*
 }
 
 // checkChosenForRecovery demands that the plan for a time names the copy's newest state at that time.
-func (o *oracle) checkChosenForRecovery(source *tarnv1.Replica, moment, at time.Time) {
+func (o *oracle) checkChosenForRecovery(states []*holding, moment, at time.Time) {
 	isBetter := func(h *holding) bool {
-		return h.version != nil && h.version.at.After(moment.Add(time.Second)) && h.creation.Before(at)
+		stays := o.history.holdings[holdingKey{h.in.place, h.guid}] != nil
+		return stays && h.version != nil && h.version.at.After(moment.Add(time.Second)) && h.creation.Before(at)
 	}
-	if moment.After(at) || slices.ContainsFunc(o.history.statesOf(source), isBetter) {
+	if moment.After(at) || slices.ContainsFunc(states, isBetter) {
 		o.w.broken(pastComesBack, "the recovery of %s chooses the state of %s", o.clock(at), o.clock(moment))
 	}
 }

@@ -17,11 +17,12 @@ type promise struct {
 }
 
 var promises = []promise{
-	{"its owner reaches the leader", 90 * time.Second, (*service).ownerIsLed},
+	{"its owner reaches the leader", time.Minute, (*service).ownerIsLed},
 	{"its owner reaches all copies, or needs none", 30 * time.Second, (*service).goesOnWithoutLeader},
 	{"it has never had a copy, and its owner has booted alone", 45 * time.Second, (*service).bootsAlone},
 	{"the cluster is healthy", 90 * time.Second, (*service).hasNoFault},
-	{"its owner is gone, and a copy was in sync", 90 * time.Second, (*service).failsOver},
+	{"its owner is gone, and a copy was in sync", time.Minute, (*service).failsOver},
+	{"it is a backup, and its source is on", time.Second, (*service).isBackedUp},
 }
 
 // learningTime is how long hosts that reach the leader may take to know and to save the state of a share.
@@ -254,6 +255,12 @@ func (s *service) goesOnWithoutLeader(share *tarnv1.Share, f *shareFacts) bool {
 		return m.works() && s.w.linked(owner, m) && !s.hosts[m].unsure && valid(m) && valid(owner)
 	}
 	return !s.w.cluster.hasThirdVote() || !slices.ContainsFunc(copies, func(m *machine) bool { return !pledges(m) })
+}
+
+func (s *service) isBackedUp(share *tarnv1.Share, _ *shareFacts) bool {
+	o := &s.w.oracle
+	source := o.hostOf(o.ownerOf(share))
+	return isBackup(share) && source.on() && !source.host.poolLost.Load() && o.ledgerOf(share.GetId()).head != nil
 }
 
 func stopsOnIsolation(s *tarnv1.Share) bool { return s.GetExtraSpecs()["tarn:on_isolation"] == "stop" }

@@ -18,15 +18,6 @@ import (
 // settlingTime is how long a cluster may take to settle once all is mended.
 const settlingTime = 6 * time.Minute
 
-// decisions are the problems that stay until a person decides something.
-var decisions = []tarnv1.ProblemKind{
-	tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS,
-	tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY,
-	tarnv1.ProblemKind_PROBLEM_KIND_MAINTENANCE, tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD,
-	tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, tarnv1.ProblemKind_PROBLEM_KIND_SHARED_ZONE,
-	tarnv1.ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED,
-}
-
 // settle mends all faults. Then each share must be served, each copy must catch up, and each problem that is left must be a
 // decision with a command that works.
 func (w *world) settle() {
@@ -52,6 +43,7 @@ func (w *world) settle() {
 		w.excludeOrphan(unsettled.Error())
 		if time.Since(begun) > time.Minute {
 			w.renameNamesakes()
+			w.mountNewDataset(unsettled.Error())
 		}
 		if time.Since(begun) > settlingTime {
 			w.describe()
@@ -64,8 +56,8 @@ func (w *world) settle() {
 	for _, s := range w.oracle.shares() {
 		w.checkStillWorks(s)
 	}
-	w.oracle.eachLoss(func(string) bool { return true }, func(l *realLoss) { l.settled = true }) // the commands acknowledge them
-	ran := map[string]bool{}                                                                     // two problems may have the same remedy
+	w.oracle.eachLoss(func(l *realLoss) { l.settled = true }) // the commands acknowledge them
+	ran := map[string]bool{}                                  // two problems may have the same remedy
 	for _, p := range problems {
 		if !ran[p.GetCommand()] {
 			w.checkCommand(p)
@@ -153,16 +145,19 @@ func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
 		return w.cluster.ShortCertificates && p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS // it is said of the last day
 	})
 	for _, p := range problems {
-		if !slices.Contains(decisions, p.GetKind()) || !w.oracle.isWarranted(p) {
+		if !w.oracle.isWarranted(p) {
 			return nil, fmt.Errorf("%s stays: %s", p.GetKind(), p.GetText())
 		}
+	}
+	if err == nil {
+		err = w.checkListed()
 	}
 	return problems, err
 }
 
 // checkShareSettled ends the writes of a share once it is served, so that its copies can catch up.
 func (o *oracle) checkShareSettled(s *tarnv1.Share) error {
-	if !o.serves(s) || isMoving(s) || o.isReverting(s) {
+	if !o.serves(s) || isMoving(s) || o.log.ShareStatus(s) != tarnv1.Status_STATUS_AVAILABLE {
 		return fmt.Errorf("%s is not served", s.GetName())
 	}
 	if o.idle[s.GetName()] = true; len(s.GetUncheckedLosses()) > 0 {

@@ -1,14 +1,14 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// checkInSync demands that a copy at home lacks no old write, and no user's snapshot, while a leader that has had time to
-// look calls it in_sync.
+// checkInSync demands that a copy at home lacks no old write while a leader that has had time to look calls it in_sync.
 func (o *oracle) checkInSync() {
 	if len(o.w.quorum()) == 0 || time.Since(o.service.nodesChanged) < longestLag || o.absent != nil {
 		return
@@ -33,8 +33,9 @@ func (o *oracle) checkLag(s *tarnv1.Share, r *tarnv1.Replica, missing []*version
 	}
 }
 
-// isWarranted reports whether the pools and the operators' calls give a reason for a problem that waits for a person.
+// isWarranted reports whether a problem waits for a person's decision, and the pools or the operators' calls give a reason for it.
 func (o *oracle) isWarranted(p *tarnv1.Problem) bool {
+	anyShare := func(fits func(*tarnv1.Share) bool) bool { return slices.ContainsFunc(o.shares(), fits) }
 	switch p.GetKind() {
 	case tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST:
 		return o.mayHaveLost(p.GetResource().GetId())
@@ -42,10 +43,14 @@ func (o *oracle) isWarranted(p *tarnv1.Problem) bool {
 		return slices.ContainsFunc(o.history.datasets, func(d *dataset) bool { return d.aside })
 	case tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS:
 		return slices.ContainsFunc(o.history.datasets, o.isOrphan)
-	case tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY:
-		return slices.ContainsFunc(o.shares(), func(s *tarnv1.Share) bool {
-			return !slices.ContainsFunc(o.copiesOf(s), func(m *machine) bool { return m != o.hostOf(o.ownerOf(s)) })
-		})
+	case tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED:
+		return anyShare(o.isOnOneHost)
+	case tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_UNREADY:
+		return !o.w.cluster.hasThirdVote() || anyShare(o.isOnOneHost)
+	case tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, tarnv1.ProblemKind_PROBLEM_KIND_SHARED_ZONE:
+		return o.hadMaintenance || anyShare(func(s *tarnv1.Share) bool { return s.GetExtraSpecs()["tarn:replicas"] != "" })
+	case tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED: // checkUsersSnapshots demands a reason
+		return true
 	case tarnv1.ProblemKind_PROBLEM_KIND_MAINTENANCE:
 		return o.hadMaintenance
 	case tarnv1.ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED:
@@ -53,7 +58,33 @@ func (o *oracle) isWarranted(p *tarnv1.Problem) bool {
 	case tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD:
 		return o.w.cluster.Offsite
 	}
-	return true
+	return false
+}
+
+func (o *oracle) isOnOneHost(s *tarnv1.Share) bool {
+	return !slices.ContainsFunc(o.copiesOf(s), func(m *machine) bool { return m != o.hostOf(o.ownerOf(s)) })
+}
+
+// checkListed returns an error until tarn lists each divergent copy and each orphan that has files.
+func (w *world) checkListed() error {
+	o := &w.oracle
+	unlisted := slices.DeleteFunc(slices.Clone(o.history.datasets), func(d *dataset) bool {
+		return !d.aside && !o.isOrphan(d) || newest(d.snapshots) == nil || !o.isMember(d.machine) || o.isGivenBack(d.replica)
+	})
+	if len(unlisted) == 0 {
+		return nil
+	}
+	copies, _ := ask(w, w.api.Replicas.ListDivergentCopies, &tarnv1.ListDivergentCopiesRequest{AllProjects: true}) // a failure lists nothing
+	orphans, _ := ask(w, w.api.Replicas.ListUnknownReplicas, &tarnv1.ListUnknownReplicasRequest{})
+	for _, d := range unlisted {
+		isCopy := func(c *tarnv1.DivergentCopy) bool { return guidOf(c.GetGuid()) == d.guid }
+		isOrphan := func(u *tarnv1.UnknownReplica) bool { return u.GetReplicaId() == d.replica }
+		held := d.machine.host.offsite && (o.orders.has(deleteReplica, d.replica) || o.orders.has(purgeDivergent, d.guid))
+		if !held && !slices.ContainsFunc(copies.GetDivergentCopies(), isCopy) && !slices.ContainsFunc(orphans.GetUnknownReplicas(), isOrphan) {
+			return fmt.Errorf("%s has files in %s, which no list shows", d.machine.name, d.name)
+		}
+	}
+	return nil
 }
 
 func (o *oracle) isOrphan(d *dataset) bool {

@@ -18,6 +18,8 @@ type ledger struct {
 	// stated has the losses that the log has shown, and lost the real ones.
 	stated []statedLoss
 	lost   []*realLoss
+	// settledAt is when an operator last acknowledged its losses, or purged their data.
+	settledAt time.Time
 	// recovery is set from an operator's call until the share has a new writer.
 	recovery *recovery
 	// destroyed is when a person destroyed the dataset of this member.

@@ -30,7 +30,7 @@ func (o *oracle) tookOver(survivor, other *machine) {
 		clear(o.history.deliveries)
 		clear(o.service.shares)
 		o.noteLog()
-		o.eachLoss(func(string) bool { return true }, func(l *realLoss) { l.unknown = true })
+		o.eachLoss(func(l *realLoss) { l.unknown = true })
 		maps.DeleteFunc(o.denials.allowed, func(_ string, rule allowance) bool {
 			_, stays := o.log.AccessRule(rule.GetId())
 			return !stays
@@ -46,6 +46,6 @@ func (o *oracle) tookOver(survivor, other *machine) {
 func (o *oracle) reunite() {
 	if o.absent = nil; o.voidedLog != nil {
 		o.voidedLog.met = true
-		o.eachLoss(func(string) bool { return true }, func(l *realLoss) { l.unknown = false })
+		o.eachLoss(func(l *realLoss) { l.unknown = false })
 	}
 }

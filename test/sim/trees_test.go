@@ -177,6 +177,17 @@ func (w *world) excludeOrphan(problem string) {
 	}
 }
 
+var unmountedInTree = regexp.MustCompile("is not mounted: `zfs mount " + poolName + "/(\\S+)`")
+
+// mountNewDataset follows the advice about a dataset that a promotion has unmounted before it could become a member.
+func (w *world) mountNewDataset(problem string) {
+	if found := unmountedInTree.FindStringSubmatch(problem); found != nil {
+		_ = w.changeTree(found[1], func(ctx context.Context, pool *memzfs.Host) error { // the problem stays if it fails
+			return pool.Mount(ctx, poolName+"/"+found[1])
+		})
+	}
+}
+
 var unrelatedNamesake = regexp.MustCompile("replica \\S+/(\\w+) (?:is in error|reports an error): .*`zfs rename (\\S+) NEW-NAME`")
 
 // renameNamesakes follows the advice about datasets that are in the way of the copies of new or renamed members.
@@ -209,7 +220,7 @@ func (w *world) renameOrphans() {
 // datasets returns the names of the datasets in the trees that are served, each root first.
 func (c chooser) datasets() (names []string) {
 	for _, s := range c.oracle.shares() {
-		if m := c.serverOf(s.GetName()); m != nil {
+		if m := c.serverOf(s.GetName()); m != nil && s.GetTree() != nil {
 			for _, d := range m.host.pool.Load().PeekTree(poolName + "/" + s.GetName()) {
 				names = append(names, strings.TrimPrefix(d.Name, poolName+"/"))
 			}
