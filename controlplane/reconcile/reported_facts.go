@@ -137,6 +137,11 @@ func (r *round) finishRootChange(s *shareFacts) {
 	}
 }
 
+func (s *shareFacts) lacksDataset(report *tarnv1.ReplicaReport) bool {
+	missing := report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING
+	return missing && fatal(report) && report.GetObservedEpoch() == s.fencing.GetEpoch()
+}
+
 // finishRevert completes a revert once the owner is ready under the current epoch, or cancels it. If a promotion
 // intervened, it warns the users, because the share may have the data from before the revert again.
 func (r *round) finishRevert(s *shareFacts) {
@@ -148,6 +153,10 @@ func (r *round) finishRevert(s *shareFacts) {
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
 		r.reportFailure(s, shareResource(s), actionRevert,
 			"The revert was cancelled, and the share is unchanged: its files stayed in use on its host. Stop the programs that use them, and revert again.")
+		return
+	case raftfsm.IsMember(s.Share) && s.lacksDataset(report) && r.view.CommandVersion() >= raftfsm.Version9: // or it would never leave its group
+		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
+		r.reportFailure(s, shareResource(s), actionRevert, "The revert of this member was cancelled: its dataset is missing. `tarn recover` gets it from a copy.")
 		return
 	case !report.GetReady() || report.GetObservedEpoch() != s.fencing.GetEpoch():
 		return

@@ -101,7 +101,10 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 		toolsAside := o.history.has(func(h *holding) bool { return h.in.aside && h.in.share == s.GetId() && h.foreign })
 		return len(l.lost) > 0 || toolsAside || o.hasOrderedRevert(group) || slices.ContainsFunc(s.GetLosses(), func(loss *tarnv1.Loss) bool {
 			_, stays := o.log.Replica(loss.GetReplicaId())
-			return !stays || len(loss.GetReport().GetLostSnapshots()) > 0
+			servedAgain := func(e *tarnv1.LineageEntry) bool {
+				return e.GetOwnerReplicaId() == loss.GetReplicaId() && e.GetEpoch() > loss.GetReport().GetEpochTo()
+			}
+			return !stays || slices.ContainsFunc(s.GetFencing().GetLineage(), servedAgain) || len(loss.GetReport().GetLostSnapshots()) > 0
 		})
 	})
 }

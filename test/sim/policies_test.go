@@ -70,6 +70,9 @@ func (o *oracle) notePolicies() {
 			for _, former := range all {
 				former.ended = cmp.Or(former.ended, time.Now())
 			}
+			if len(all) > 0 { // the heirs of a removed replica have only the share's policies to go by
+				o.history.inherited = slices.DeleteFunc(o.history.inherited, func(h *holding) bool { return h.in.share == r.GetShareId() && !o.isUsers(h) })
+			}
 			// A host learns of a replica together with its first policy.
 			known := map[*machine]bool{o.hostOf(r): len(all) == 0}
 			all = append(all, &policy{text: text, rules: parsePolicy(text), since: time.Now(), known: known})

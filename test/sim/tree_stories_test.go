@@ -157,3 +157,13 @@ func TestTreeChangesAfterTheInstantOfItsCopy(t *testing.T) {
 		})
 	}
 }
+
+func TestMemberIsDestroyedDuringARevert(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s slow-unmounts s1
+		0s revert a 5s
+		2s zfs-destroy a/m/n
+	`)
+}
