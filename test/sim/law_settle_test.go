@@ -31,6 +31,9 @@ func (w *world) settle() {
 	if w.oracle.voidedLog != nil {
 		w.restartFollowersOfTheDiscardedLog()
 	}
+	if w.oracle.hadMaintenance { // a drain gets the time to remove a replica
+		w.wait(30 * time.Second)
+	}
 	var problems []*tarnv1.Problem
 	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
 		w.must(w.boot(nil)) // an agent may still have been stopping

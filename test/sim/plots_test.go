@@ -32,16 +32,19 @@ const (
 	operations = "promote promote force revert revert revert-to drain copy delete-copy snapshot drop-snapshot deny evacuate purge recover-at"
 	strikes    = "off off off-leader crash isolate lag tear fill busy slow-unmounts lose-pool freeze tool-snapshot cancel revert revert snapshot force zfs-rename"
 	delays     = "lag lag tear fill stop slow-member slow-member slow-member pause-writes wait"
-	changes    = "snapshot snapshot deny deny keep-copy tool-snapshot zfs-destroy zfs-destroy zfs-rename zfs-rename zfs-create pause-writes wait"
+	changes    = "snapshot snapshot deny deny keep-copy tool-snapshot zfs-destroy zfs-destroy zfs-destroy zfs-destroy zfs-rename zfs-rename zfs-create pause-writes wait"
 	departures = "off off off off isolate shut-down lose-pool"
 	failovers  = "fail-over fail-over force force-within take-over take-over recover await"
+	// again stands for the event of the last stage, with new arguments.
+	again = "again"
 	returns    = "boot boot mend-links mend-disks"
 )
 
 var plots = []plot{
 	// A fault strikes a running operation.
 	{{3 * time.Second, anyMachine, operations}, {100 * time.Millisecond, anyMachine, strikes}, {time.Second, anyMachine, strikes}},
-	{{3 * time.Second, anyMachine, "off busy slow-unmounts lag tear"}, {20 * time.Second, anyMachine, operations}, {0, anyMachine, operations}},
+	// An operator does not wait for a slow one.
+	{{3 * time.Second, aCopy, "off off busy slow-unmounts lag"}, {40 * time.Second, anyMachine, operations}, {0, anyMachine, again}},
 	// The owner is lost while a copy is behind.
 	{
 		{20 * time.Second, aCopy, delays}, {10 * time.Second, theOwner, changes}, {90 * time.Second, theOwner, departures},
@@ -61,7 +64,7 @@ var plots = []plot{
 
 // playPlot yields the steps of a plot, and returns their number, or -1 if the schedule has ended.
 func (c chooser) playPlot(p plot, yield func(step) bool) (steps int) {
-	first := c.hostsOf(theOwner)
+	first, last := c.hostsOf(theOwner), step{}
 	for _, s := range p {
 		if s.longest > 0 && !yield(step{pause: c.pause(s.longest), event: "wait"}) {
 			return -1
@@ -70,12 +73,15 @@ func (c chooser) playPlot(p plot, yield func(step) bool) (steps int) {
 			c.aim = first
 		}
 		var choices []step
-		for _, name := range strings.Fields(s.events) {
+		for _, name := range strings.Fields(strings.ReplaceAll(s.events, again, last.event)) {
 			if args := c.eventNamed(name).draw(c); args != nil {
 				choices = append(choices, step{event: name, args: args})
 			}
 		}
-		if steps++; len(choices) > 0 && !yield(pick(c.r, choices)) {
+		if steps++; len(choices) == 0 {
+			continue
+		}
+		if last = pick(c.r, choices); !yield(last) {
 			return -1
 		}
 	}
