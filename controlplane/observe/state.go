@@ -112,41 +112,6 @@ type HostSeen struct {
 	shortRuns int
 }
 
-// ReplicaSeen is the last report on a replica. Treat it as immutable.
-type ReplicaSeen struct {
-	HostID string
-	// At is when the report arrived.
-	At     time.Time
-	Report *tarnv1.ReplicaReport
-	// Stale is true if the agent has started again and not reported on this replica since. Only
-	// the lag still counts then.
-	Stale bool
-
-	// Moved is when the newest snapshot or the count of received bytes last changed.
-	Moved time.Time
-	// Stepped is when the replica last took a step of a promotion.
-	Stepped time.Time
-
-	// lag is the last reported lag. It arrived at lagAt in epoch lagEpoch, which may have ended since.
-	// lagAt is zero if no lag was reported.
-	lag      time.Duration
-	lagAt    time.Time
-	lagEpoch uint64
-	// Unmeasured is since when its reports have had no lag, or zero.
-	Unmeasured time.Time
-	// equalAt is when the replica was last known to have the share's live data, or zero if that is
-	// unknown. asOwner means that it was the writable replica then, and so measured no lag.
-	equalAt time.Time
-	asOwner bool
-
-	// Idle is since when the host has reported that clients cannot write to the replica. It is
-	// zero while they can.
-	Idle time.Time
-
-	// marks are the newest snapshots of an active replica, oldest first.
-	marks []mark
-}
-
 // New returns an empty State. Call Lead before relying on it. New fails if the report interval is not
 // below the TTL.
 func New(cfg Config) (*State, error) {
@@ -288,58 +253,6 @@ func (s *State) storeReplicas(hostID string, req *tarnv1.ReportRequest, now time
 			s.note(id, nil)
 		}
 	}
-}
-
-// stepped reports whether a replica was unmounted, or has confirmed its part of a promotion, between two reports.
-func stepped(old, r *tarnv1.ReplicaReport) bool {
-	return old.GetMountpoint() != "" && r.GetMountpoint() == "" || old.GetDemoteAck() == nil && r.GetDemoteAck() != nil ||
-		old.GetCheckedOpId() == "" && r.GetCheckedOpId() != ""
-}
-
-// newSeen builds the record for a new report. If the report has no lag, it carries the previous lag
-// over, which stays valid across a restart of the agent. It drops that lag when the replica's data is
-// gone or its newest snapshot has changed under another epoch. In a new epoch the source may be
-// another one, so only BehindSince uses a lag from an earlier epoch.
-func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.Time) *ReplicaSeen {
-	seen := &ReplicaSeen{HostID: hostID, At: now, Report: r, Moved: now}
-	if old != nil && old.HostID == hostID && old.Report.GetHeadGuid() == r.GetHeadGuid() &&
-		old.Report.GetTransfer().GetDoneBytes() == r.GetTransfer().GetDoneBytes() {
-		seen.Moved = old.Moved
-	}
-	if seen.Stepped = now; old != nil && !stepped(old.Report, r) {
-		seen.Stepped = old.Stepped
-	}
-	if !r.GetWritable() {
-		seen.Idle = now
-		if old != nil && old.HostID == hostID && !old.Idle.IsZero() {
-			seen.Idle = old.Idle
-		}
-	}
-	if r.GetLag() == nil && !r.GetWritable() {
-		seen.Unmeasured = now
-		if old != nil && old.HostID == hostID && !old.Unmeasured.IsZero() {
-			seen.Unmeasured = old.Unmeasured
-		}
-	}
-	seen.addMark(old)
-	if old != nil && r.GetAtInstant() && r.GetHeadCreatedAt().AsTime().Before(old.Report.GetHeadCreatedAt().AsTime()) {
-		old = nil // the group's instant has gone back, so the last lag is too short
-	}
-	switch {
-	case r.GetLag() != nil || r.GetWritable():
-		seen.equalAt, seen.asOwner = now.Add(-r.GetLag().AsDuration()), r.GetLag() == nil
-	case old != nil && old.HostID == hostID:
-		seen.equalAt, seen.asOwner = old.equalAt, old.asOwner
-	}
-	switch {
-	case r.GetLag() != nil:
-		seen.lag, seen.lagAt, seen.lagEpoch = r.GetLag().AsDuration(), now, r.GetObservedEpoch()
-	case old == nil || old.HostID != hostID || r.GetHeadGuid() == 0:
-	case r.GetObservedEpoch() == 0, r.GetObservedEpoch() == old.lagEpoch,
-		r.GetObservedEpoch() > old.lagEpoch && r.GetHeadGuid() == old.Report.GetHeadGuid():
-		seen.lag, seen.lagAt, seen.lagEpoch = old.lag, old.lagAt, old.lagEpoch
-	}
-	return seen
 }
 
 // markStale marks the replica reports from a host's previous session as stale.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,7 +49,7 @@ type dataset struct {
 type holding struct {
 	*state
 	in *dataset
-	// next is the creation of the earliest snapshot that has followed it there, and replaced is when the first appeared.
+	// next is the creation of the earliest snapshot of the same tool that has followed it there. replaced is when any did.
 	next, replaced time.Time
 }
 
@@ -70,22 +71,36 @@ func (o *oracle) takeInventory() inventory {
 		for _, image := range m.host.pool.Load().Images() {
 			d := newDataset(m, image)
 			d.distant = m.host.offsite || o.history.localCopies[d.replica]
-			for i, snap := range image.Snapshots {
+			for _, snap := range image.Snapshots {
 				key := holdingKey{d.place, snap.GUID}
 				h := o.history.holdings[key]
 				if h == nil {
 					h = &holding{state: o.stateOf(d, snap)}
 				}
-				if i+1 < len(image.Snapshots) && (h.next.IsZero() || image.Snapshots[i+1].Creation.Before(h.next)) {
-					h.next, h.replaced = image.Snapshots[i+1].Creation, cmp.Or(h.replaced, time.Now())
-				}
 				h.in, next.holdings[key], d.snapshots = d, h, append(d.snapshots, h)
 			}
+			d.noteSuccessors()
 			next.holdings[holdingKey{d.place, d.guid}] = &holding{state: &state{version: o.versionOf(image.Content)}, in: d}
 			next.datasets = append(next.datasets, d)
 		}
 	}
 	return next
+}
+
+func (d *dataset) noteSuccessors() {
+	var nextOwn, nextForeign time.Time
+	for i, h := range slices.Backward(d.snapshots) {
+		next := &nextOwn
+		if h.foreign {
+			next = &nextForeign
+		}
+		if !next.IsZero() && (h.next.IsZero() || next.Before(h.next)) {
+			h.next = *next
+		}
+		if *next = h.creation; i+1 < len(d.snapshots) {
+			h.replaced = cmp.Or(h.replaced, time.Now())
+		}
+	}
 }
 
 func newDataset(m *machine, image memzfs.Image) *dataset {

@@ -95,7 +95,8 @@ func (o *oracle) isOrphan(d *dataset) bool {
 // mayHaveLost reports whether a group has lost writes or a snapshot, or a former owner can no longer show that it has not.
 func (o *oracle) mayHaveLost(groupID string) bool {
 	group, _ := o.log.Share(o.groupOf(groupID))
-	return slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
+	leftBehind := group.GetTree() != nil && slices.ContainsFunc(o.history.datasets, o.isOrphan)
+	return leftBehind || slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
 		l := o.ledgerOf(s.GetId())
 		// "Those that another tool took before the failover are kept aside", says the manual.
 		toolsAside := o.history.has(func(h *holding) bool { return h.in.aside && h.in.share == s.GetId() && h.foreign })

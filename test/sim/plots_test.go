@@ -36,8 +36,8 @@ const (
 	departures = "off off off off isolate shut-down lose-pool"
 	failovers  = "fail-over fail-over force force-within take-over take-over recover await"
 	// again stands for the event of the last stage, with new arguments.
-	again = "again"
-	returns    = "boot boot mend-links mend-disks"
+	again   = "again"
+	returns = "boot boot mend-links mend-disks"
 )
 
 var plots = []plot{

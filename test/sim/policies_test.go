@@ -39,6 +39,9 @@ func (r rule) slotOf(t time.Time) time.Time {
 
 // keeps reports whether a state is the newest one at a boundary that is not about to be too old.
 func (r rule) keeps(h *holding) bool {
+	if h.foreign && h.madeOn == (place{}) { // taken on a copy, so it has no files of its own
+		return false
+	}
 	oldest := time.Now().Add(-r.age + 2*time.Second)
 	if r.distance == 0 {
 		return h.next.After(oldest)
