@@ -31,6 +31,10 @@ func (w *world) settle() {
 	if w.oracle.voidedLog != nil {
 		w.restartFollowersOfTheDiscardedLog()
 	}
+	if slices.ContainsFunc(w.hosts, (*machine).wasTouched) { // only a write makes the copies accept a rollback
+		w.take(step{event: "resume-writes"})
+		w.take(step{event: "await"})
+	}
 	if w.oracle.hadMaintenance { // a drain gets the time to remove a replica
 		w.wait(30 * time.Second)
 	}

@@ -121,7 +121,7 @@ func (o *oracle) checkFullCopies() {
 		s, _ := o.log.Share(r.GetShareId())
 		for _, listed := range r.GetDivergentCopies() {
 			needless := listed.GetBaseGuid() == 0 && listed.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_FORKED && s.GetFencing().GetEpoch() == 1
-			if needless && !slices.ContainsFunc(o.w.hosts, func(m *machine) bool { return !m.host.touched.IsZero() }) {
+			if needless && !slices.ContainsFunc(o.w.hosts, (*machine).wasTouched) {
 				o.w.broken(historyIsKept, "%s had no snapshot of %s in common with the owner, and was sent all again", o.placeOf(r), s.GetName())
 			}
 		}

@@ -40,26 +40,41 @@ const (
 	returns = "boot boot mend-links mend-disks"
 )
 
+const (
+	atOnce  = 0
+	soon    = 3 * time.Second
+	later   = 20 * time.Second
+	aMinute = time.Minute
+	late    = 2 * time.Minute
+)
+
 var plots = []plot{
 	// A fault strikes a running operation.
-	{{3 * time.Second, anyMachine, operations}, {100 * time.Millisecond, anyMachine, strikes}, {time.Second, anyMachine, strikes}},
+	{{soon, anyMachine, operations}, {100 * time.Millisecond, anyMachine, strikes}, {time.Second, anyMachine, strikes}},
 	// An operator does not wait for a slow one.
-	{{3 * time.Second, aCopy, "off off busy slow-unmounts lag"}, {40 * time.Second, anyMachine, operations}, {0, anyMachine, again}},
+	{{soon, aCopy, "off off busy slow-unmounts lag"}, {aMinute, anyMachine, operations}, {atOnce, anyMachine, again}},
 	// The owner is lost while a copy is behind.
 	{
-		{20 * time.Second, aCopy, delays}, {10 * time.Second, theOwner, changes}, {90 * time.Second, theOwner, departures},
-		{15 * time.Second, anyMachine, failovers}, {20 * time.Second, anyMachine, returns}, {20 * time.Second, anyMachine, "purge acknowledge delete-copy wait"},
+		{later, aCopy, delays}, {later, theOwner, changes}, {late, theOwner, departures},
+		{later, anyMachine, failovers}, {later, anyMachine, returns}, {later, anyMachine, "purge acknowledge delete-copy wait"},
 	},
 	// Its successor decides something, and is lost before the first owner is back.
 	{
-		{10 * time.Second, theOwner, "off"}, {15 * time.Second, anyMachine, failovers}, {15 * time.Second, theOwner, changes},
-		{20 * time.Second, theOwner, "off"}, {time.Second, firstOwner, "boot"}, {15 * time.Second, anyMachine, failovers},
+		{later, theOwner, "off"}, {later, anyMachine, failovers}, {later, theOwner, changes},
+		{later, theOwner, "off"}, {soon, firstOwner, "boot"}, {later, anyMachine, failovers},
 	},
 	// Replicas get different histories, and tarn removes one of them.
 	{
-		{time.Second, theOwner, "tool-timer tool-timer keep-copy keep replicas"}, {60 * time.Second, aCopy, "keep-copy snapshot off lag wait wait"},
-		{90 * time.Second, aCopy, "drain drain replace boot"}, {30 * time.Second, anyMachine, strikes + " wait wait wait wait wait wait"},
+		{soon, theOwner, "tool-timer tool-timer keep-copy keep"}, {aMinute, aCopy, "keep-copy snapshot lag wait wait"},
+		{aMinute, aCopy, "drain drain replace"}, {later, anyMachine, strikes + " wait wait wait wait wait wait"},
 	},
+	// A copy is away for long, while tarn makes a spare or drains the owner.
+	{
+		{soon, anyMachine, "replicas replicas keep"}, {later, aCopy, "off isolate lag"}, {late, theOwner, "drain wait wait"},
+		{aMinute, anyMachine, returns}, {late, theOwner, "off wait wait"},
+	},
+	// People and programs on the owner are in the way.
+	{{soon, theOwner, "busy pause-writes"}, {soon, theOwner, "revert roll-back promote"}, {late, anyMachine, "wait"}},
 }
 
 // playPlot yields the steps of a plot, and returns their number, or -1 if the schedule has ended.

@@ -36,6 +36,8 @@ func (c chooser) hostWithToolSnapshots() []string {
 	})
 }
 
+func (m *machine) wasTouched() bool { return !m.host.touched.IsZero() }
+
 // runTool calls command for each replica of a host. The commands take no time, so that the oracle can tell their work from tarn's.
 func (w *world) runTool(m *machine, command func(*memzfs.Host, memzfs.Image) error) error {
 	if !m.on() || m.host.poolLost.Load() {
