@@ -131,23 +131,26 @@ func (item *Item) summarize(newest bool) {
 	}
 	item.Moment = cmp.Or(item.GetMoment(), timestamppb.New(last))
 	item.NoCommonMoment = !newest && item.lacksMoment()
-	if !newest && item.GetGroup() {
+	if !newest && item.GetGroup() && !item.plan.Request.GetAlone() {
 		item.MembersChangedSince = item.changedSince(item.GetMoment().AsTime())
+		item.OffInstant = len(item.GetMembersChangedSince()) > 0 && extraspec.OneInstant(item.Label().GetExtraSpecs())
 	}
 }
 
 // changedSince names the members that have left the tree after a time and do not come back, or come back under a later name.
 func (item *Item) changedSince(moment time.Time) (names []string) {
+	// The members and names are those of the time that was asked for.
+	between := func(change time.Time) bool { return change.After(moment) && !change.After(item.plan.askedTime()) }
 	coming := map[string]bool{}
 	for _, c := range item.copies {
 		id := asof.ID(c.GetShareId())
 		own := slices.DeleteFunc(asof.JournalOf(c.GetStays()), func(s asof.Stay) bool { return s.ID != id })
-		if coming[id] = true; len(own) > 1 && own[len(own)-1].From.After(moment) {
+		if coming[id] = true; len(own) > 1 && slices.ContainsFunc(own[1:], func(s asof.Stay) bool { return between(s.From) }) {
 			names = append(names, item.names[c].full)
 		}
 	}
 	for _, stay := range asof.JournalOf(item.copies[0].GetStays()) {
-		if !coming[stay.ID] && stay.Until.After(moment) {
+		if !coming[stay.ID] && between(stay.Until) && !stay.From.After(moment) {
 			names = append(names, item.names[item.copies[0]].full+stay.Name)
 		}
 	}

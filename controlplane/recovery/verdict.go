@@ -20,6 +20,8 @@ func Verdict(plan *tarnv1.Recovery) tarnv1.RecoveryVerdict {
 		return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_NOTHING
 	case slices.ContainsFunc(left, func(c *tarnv1.LeftCopy) bool { return c.GetReason() == tarnv1.LeftReason_LEFT_REASON_UNLABELLED }):
 		return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED
+	case slices.ContainsFunc(plan.GetShares(), (*tarnv1.RecoveredShare).GetOffInstant):
+		return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT
 	}
 	return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_COMPLETE
 }

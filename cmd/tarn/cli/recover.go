@@ -283,6 +283,9 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED:
 		return fail(exitRefused, "some copies have no description, and may be of lost shares").
 			next("upgrade tarn on that host if it is older, and run the commands above")
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT:
+		return fail(exitRefused, "a group with tarn:one_instant does not have the members and names of its moment").
+			next("the lines above name them; `tarn recover NAME --from %s --at TIME` gives the tree of that time", req.GetFromHost())
 	}
 	return fail(exitRefused, "the recovery is not complete").next("a newer tarn says why")
 }

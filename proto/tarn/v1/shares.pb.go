@@ -154,6 +154,8 @@ const (
 	RecoveryVerdict_RECOVERY_VERDICT_NOTHING RecoveryVerdict = 5
 	// Some copies have no description, and may be of lost shares.
 	RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED RecoveryVerdict = 6
+	// A group has off_instant.
+	RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT RecoveryVerdict = 7
 )
 
 // Enum value maps for RecoveryVerdict.
@@ -166,6 +168,7 @@ var (
 		4: "RECOVERY_VERDICT_ELSEWHERE",
 		5: "RECOVERY_VERDICT_NOTHING",
 		6: "RECOVERY_VERDICT_UNLABELLED",
+		7: "RECOVERY_VERDICT_OFF_INSTANT",
 	}
 	RecoveryVerdict_value = map[string]int32{
 		"RECOVERY_VERDICT_UNSPECIFIED": 0,
@@ -175,6 +178,7 @@ var (
 		"RECOVERY_VERDICT_ELSEWHERE":   4,
 		"RECOVERY_VERDICT_NOTHING":     5,
 		"RECOVERY_VERDICT_UNLABELLED":  6,
+		"RECOVERY_VERDICT_OFF_INSTANT": 7,
 	}
 )
 
@@ -3974,6 +3978,8 @@ type RecoveredShare struct {
 	NoCommonMoment bool `protobuf:"varint,470,opt,name=no_common_moment,json=noCommonMoment,proto3" json:"no_common_moment,omitempty"`
 	// The members, also former ones, that have left the tree or were renamed after that moment.
 	MembersChangedSince []string `protobuf:"bytes,630,rep,name=members_changed_since,json=membersChangedSince,proto3" json:"members_changed_since,omitempty"`
+	// There are such members, and the group has tarn:one_instant.
+	OffInstant bool `protobuf:"varint,631,opt,name=off_instant,json=offInstant,proto3" json:"off_instant,omitempty"`
 	// Only in a dry run without a time: the other copies that have later states, or that may have some.
 	NewerCopies []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
 	// It comes back unencrypted, although its copy or a dataset above its new place is encrypted.
@@ -4143,6 +4149,13 @@ func (x *RecoveredShare) GetMembersChangedSince() []string {
 		return x.MembersChangedSince
 	}
 	return nil
+}
+
+func (x *RecoveredShare) GetOffInstant() bool {
+	if x != nil {
+		return x.OffInstant
+	}
+	return false
 }
 
 func (x *RecoveredShare) GetNewerCopies() []*NewerCopy {
@@ -8398,7 +8411,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
 	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\x123\n" +
-	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\xef\x06\n" +
+	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\x91\a\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8420,7 +8433,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bearliest\x18\xaf\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bearliest\x12.\n" +
 	"\x04rows\x18\xb8\x03 \x03(\v2\x19.tarn.v1.RecoveredDatasetR\x04rows\x12)\n" +
 	"\x10no_common_moment\x18\xd6\x03 \x01(\bR\x0enoCommonMoment\x123\n" +
-	"\x15members_changed_since\x18\xf6\x04 \x03(\tR\x13membersChangedSince\x126\n" +
+	"\x15members_changed_since\x18\xf6\x04 \x03(\tR\x13membersChangedSince\x12 \n" +
+	"\voff_instant\x18\xf7\x04 \x01(\bR\n" +
+	"offInstant\x126\n" +
 	"\fnewer_copies\x18\x9c\x04 \x03(\v2\x12.tarn.v1.NewerCopyR\vnewerCopies\x12*\n" +
 	"\x10loses_encryption\x18\x9d\x04 \x01(\bR\x0flosesEncryption\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
@@ -8757,7 +8772,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eCONDITION_BUSY\x10\x03\x12\x15\n" +
 	"\x11CONDITION_UNKNOWN\x10\x04\x12\x15\n" +
 	"\x11CONDITION_WARNING\x10\x05\x12\x16\n" +
-	"\x12CONDITION_CRITICAL\x10\x06*\xee\x01\n" +
+	"\x12CONDITION_CRITICAL\x10\x06*\x90\x02\n" +
 	"\x0fRecoveryVerdict\x12 \n" +
 	"\x1cRECOVERY_VERDICT_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19RECOVERY_VERDICT_COMPLETE\x10\x01\x12\x1d\n" +
@@ -8765,7 +8780,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x18RECOVERY_VERDICT_MISSING\x10\x03\x12\x1e\n" +
 	"\x1aRECOVERY_VERDICT_ELSEWHERE\x10\x04\x12\x1c\n" +
 	"\x18RECOVERY_VERDICT_NOTHING\x10\x05\x12\x1f\n" +
-	"\x1bRECOVERY_VERDICT_UNLABELLED\x10\x06*\x8e\x01\n" +
+	"\x1bRECOVERY_VERDICT_UNLABELLED\x10\x06\x12 \n" +
+	"\x1cRECOVERY_VERDICT_OFF_INSTANT\x10\a*\x8e\x01\n" +
 	"\fRecoveryKind\x12\x1d\n" +
 	"\x19RECOVERY_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
