@@ -80,7 +80,7 @@ func (c *comparison) findEndedCredentials() {
 	}
 }
 
-// findShare notes the epochs, limits and policies of a share that the surviving log may have too.
+// findShare notes the epochs, limits, ro rules and policies of a share that the surviving log may have too.
 func (c *comparison) findShare(s *tarnv1.Share) {
 	before, existed := c.fork.Share(s.GetId())
 	if !existed {
@@ -96,6 +96,11 @@ func (c *comparison) findShare(s *tarnv1.Share) {
 		out.RestoredFrom = before.GetScheduledToBeDeletedAt()
 	}
 	c.out.Shares = append(c.out.Shares, out)
+	for rule := range c.last.AccessRulesOfShare(s.GetId()) {
+		if _, existed := c.fork.AccessRule(rule.GetId()); !existed && !rule.GetDenied() && isReadOnly(rule) {
+			c.out.ReadOnlyRules = append(c.out.ReadOnlyRules, rule)
+		}
+	}
 	for _, r := range c.last.ReplicasOfShare(s.GetId()) {
 		former, _ := c.fork.Replica(r.GetId())
 		keeps := []string{extraspec.KeepText(s, r)}

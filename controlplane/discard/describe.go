@@ -71,8 +71,8 @@ func (c *comparison) describeShare(before, s *tarnv1.Share) {
 		}
 	}
 	for rule := range c.last.AccessRulesOfShare(s.GetId()) {
-		if former, existed := c.fork.AccessRule(rule.GetId()); !rule.GetDenied() && (!existed || isReadOnly(former) && !isReadOnly(rule)) {
-			c.note("%s was allowed %s access to %s", rule.GetAccessTo(), display.Enum(rule.GetAccessLevel()), name)
+		if former, existed := c.fork.AccessRule(rule.GetId()); !rule.GetDenied() && !isReadOnly(rule) && (!existed || isReadOnly(former)) {
+			c.note("%s was allowed rw access to %s", rule.GetAccessTo(), name)
 		}
 	}
 	if !raftfsm.IsMember(s) { // these come and go with those of its group

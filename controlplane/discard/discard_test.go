@@ -349,3 +349,21 @@ func TestRuleWhoseIDWasDeniedLongAgoStays(t *testing.T) {
 		t.Errorf("the client is denied, and the message is %s", text)
 	}
 }
+
+func TestNewReadOnlyRuleIsRepeatedWhereItLimits(t *testing.T) {
+	f := newFork(t, raftfsm.Version13)
+	readOnly := func(id, client string) *raftv1.AllowAccess {
+		allow := f.allow(id, client)
+		allow.AccessRule.AccessLevel = ro
+		return allow
+	}
+	f.kept.do(f.allow("net", "10.1.0.0/24"), f.allow("closed", "10.2.0.0/24"), readOnly("former", "10.1.0.6"))
+	f.at, f.lost = f.kept.View(), branchOf(t, f.kept.View())
+	f.lost.do(readOnly("within", "10.1.0.5"), &raftv1.DenyAccess{Id: "former"}, readOnly("again", "10.1.0.6"),
+		&raftv1.DenyAccess{Id: "closed"}, readOnly("outside", "10.2.0.5"))
+	text := f.kept.record(f.discarded())
+	if f.kept.levelOf("within") != ro || f.kept.levelOf("again") != ro || f.kept.levelOf("outside") != 0 ||
+		!strings.Contains(text, "Not repeated: 10.2.0.5 was allowed ro") || strings.Contains(text, "Not repeated: 10.1.") {
+		t.Errorf("the message is %s", text)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,7 +37,8 @@ func (l Leader) Record(ctx context.Context, log *tarnv1.DiscardedLog) error {
 		return nil
 	}
 	d := &tarnv1.DiscardedRecord{Server: log.GetServer()}
-	for _, r := range repetitions(l.View(), log) {
+	limits, grants := sortReadOnlyRules(l.View(), log)
+	for _, r := range append(repetitions(l.View(), log), limits...) {
 		err := l.repeat(ctx, r)
 		switch refusal, refused := errors.AsType[*raftfsm.Error](err); {
 		case err == nil:
@@ -55,7 +57,8 @@ func (l Leader) Record(ctx context.Context, log *tarnv1.DiscardedLog) error {
 			d.Keeps = append(d.Keeps, k)
 		}
 	}
-	d.RepeatedDecisions, d.OtherDecisions = cut(d.GetRepeatedDecisions()), cut(append(d.OtherDecisions, log.GetDecisions()...))
+	d.RepeatedDecisions = cut(d.GetRepeatedDecisions())
+	d.OtherDecisions = cut(slices.Concat(d.GetOtherDecisions(), log.GetDecisions(), grants))
 	if len(d.GetRepeatedDecisions())+len(d.GetOtherDecisions())+len(d.GetKeeps())+len(d.GetUnstatedLosses()) > 0 {
 		batch.Messages = []*tarnv1.UserMessage{message(log, d)}
 	} else if len(batch.GetShares()) == 0 {

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -60,6 +62,47 @@ func repeatRules(v *raftfsm.View, log *tarnv1.DiscardedLog) (all []repetition) {
 		}
 	}
 	return all
+}
+
+// sortReadOnlyRules returns the repetitions of the new ro rules that limit an rw rule of v, since the most specific rule
+// applies. It describes the others, which would give access.
+func sortReadOnlyRules(v *raftfsm.View, log *tarnv1.DiscardedLog) (limits []repetition, grants []string) {
+	for _, rule := range log.GetReadOnlyRules() {
+		s, exists := v.Share(rule.GetShareId())
+		if _, repeated := v.AccessRule(rule.GetId()); repeated || !exists {
+			continue
+		}
+		if !isWithinWritable(v, s, rule, log) {
+			grants = append(grants, fmt.Sprintf("%s was allowed ro access to %s", rule.GetAccessTo(), shareText(s)))
+			continue
+		}
+		limits = append(limits, repeatBy(fmt.Sprintf("%s was limited to reading %s", rule.GetAccessTo(), shareText(s)),
+			&raftv1.Command{Verb: &raftv1.Command_AllowAccess{AllowAccess: &raftv1.AllowAccess{AccessRule: rule}}}))
+	}
+	return limits, grants
+}
+
+// isWithinWritable reports whether an rw rule that outlasts the denials of log admits all clients of rule to s.
+func isWithinWritable(v *raftfsm.View, s *tarnv1.Share, rule *tarnv1.AccessRule, log *tarnv1.DiscardedLog) bool {
+	rules := slices.Collect(v.AccessRulesOfShare(s.GetId()))
+	if raftfsm.IsMember(s) && extraspec.InheritsRules(s.GetExtraSpecs()) {
+		rules = slices.AppendSeq(rules, v.AccessRulesOfShare(s.GetGroupId()))
+	}
+	inner := clientsOf(rule)
+	return slices.ContainsFunc(rules, func(r *tarnv1.AccessRule) bool {
+		outer := clientsOf(r)
+		return !r.GetDenied() && !isReadOnly(r) && outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr()) &&
+			!slices.Contains(log.GetDeniedRuleIds(), r.GetId())
+	})
+}
+
+// clientsOf returns the prefix of a rule. That of an invalid rule contains nothing.
+func clientsOf(r *tarnv1.AccessRule) netip.Prefix {
+	if addr, err := netip.ParseAddr(r.GetAccessTo()); err == nil {
+		return netip.PrefixFrom(addr, addr.BitLen())
+	}
+	prefix, _ := netip.ParsePrefix(r.GetAccessTo())
+	return prefix
 }
 
 func repeatCredentials(v *raftfsm.View, log *tarnv1.DiscardedLog) (all []repetition) {

@@ -130,7 +130,9 @@ type DiscardedLog struct {
 	// The decisions that are not repeated, for people.
 	Decisions []string `protobuf:"bytes,11,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	// When that server was last told that the other one is off.
-	TakenOverAt   *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
+	TakenOverAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
+	// The new ro rules. One within an rw rule has taken a right away.
+	ReadOnlyRules []*AccessRule `protobuf:"bytes,13,rep,name=read_only_rules,json=readOnlyRules,proto3" json:"read_only_rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -245,6 +247,13 @@ func (x *DiscardedLog) GetDecisions() []string {
 func (x *DiscardedLog) GetTakenOverAt() *timestamppb.Timestamp {
 	if x != nil {
 		return x.TakenOverAt
+	}
+	return nil
+}
+
+func (x *DiscardedLog) GetReadOnlyRules() []*AccessRule {
+	if x != nil {
+		return x.ReadOnlyRules
 	}
 	return nil
 }
@@ -390,7 +399,7 @@ const file_tarn_v1_discarded_proto_rawDesc = "" +
 	"\x1cExchangeDiscardedLogsRequest\x12!\n" +
 	"\frecorded_ids\x18\x01 \x03(\tR\vrecordedIds\"J\n" +
 	"\x1dExchangeDiscardedLogsResponse\x12)\n" +
-	"\x04logs\x18\x01 \x03(\v2\x15.tarn.v1.DiscardedLogR\x04logs\"\xf7\x03\n" +
+	"\x04logs\x18\x01 \x03(\v2\x15.tarn.v1.DiscardedLogR\x04logs\"\xb4\x04\n" +
 	"\fDiscardedLog\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06server\x18\x02 \x01(\tR\x06server\x12\x1c\n" +
@@ -404,7 +413,8 @@ const file_tarn_v1_discarded_proto_rawDesc = "" +
 	"\x05keeps\x18\n" +
 	" \x03(\v2\x16.tarn.v1.DiscardedKeepR\x05keeps\x12\x1c\n" +
 	"\tdecisions\x18\v \x03(\tR\tdecisions\x12>\n" +
-	"\rtaken_over_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\vtakenOverAt\"\x8c\x01\n" +
+	"\rtaken_over_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\vtakenOverAt\x12;\n" +
+	"\x0fread_only_rules\x18\r \x03(\v2\x13.tarn.v1.AccessRuleR\rreadOnlyRules\"\x8c\x01\n" +
 	"\x10DiscardedRenewal\x12!\n" +
 	"\x04user\x18\x01 \x01(\v2\r.tarn.v1.UserR\x04user\x12#\n" +
 	"\n" +
@@ -442,7 +452,8 @@ var file_tarn_v1_discarded_proto_goTypes = []any{
 	(*User)(nil),                          // 6: tarn.v1.User
 	(*DiscardedKeep)(nil),                 // 7: tarn.v1.DiscardedKeep
 	(*timestamppb.Timestamp)(nil),         // 8: google.protobuf.Timestamp
-	(*LineageEntry)(nil),                  // 9: tarn.v1.LineageEntry
+	(*AccessRule)(nil),                    // 9: tarn.v1.AccessRule
+	(*LineageEntry)(nil),                  // 10: tarn.v1.LineageEntry
 }
 var file_tarn_v1_discarded_proto_depIdxs = []int32{
 	2,  // 0: tarn.v1.ExchangeDiscardedLogsResponse.logs:type_name -> tarn.v1.DiscardedLog
@@ -451,15 +462,16 @@ var file_tarn_v1_discarded_proto_depIdxs = []int32{
 	4,  // 3: tarn.v1.DiscardedLog.shares:type_name -> tarn.v1.DiscardedShare
 	7,  // 4: tarn.v1.DiscardedLog.keeps:type_name -> tarn.v1.DiscardedKeep
 	8,  // 5: tarn.v1.DiscardedLog.taken_over_at:type_name -> google.protobuf.Timestamp
-	6,  // 6: tarn.v1.DiscardedRenewal.user:type_name -> tarn.v1.User
-	9,  // 7: tarn.v1.DiscardedShare.lineage:type_name -> tarn.v1.LineageEntry
-	5,  // 8: tarn.v1.DiscardedShare.stricter_specs:type_name -> tarn.v1.DiscardedShare.StricterSpecsEntry
-	8,  // 9: tarn.v1.DiscardedShare.restored_from:type_name -> google.protobuf.Timestamp
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	9,  // 6: tarn.v1.DiscardedLog.read_only_rules:type_name -> tarn.v1.AccessRule
+	6,  // 7: tarn.v1.DiscardedRenewal.user:type_name -> tarn.v1.User
+	10, // 8: tarn.v1.DiscardedShare.lineage:type_name -> tarn.v1.LineageEntry
+	5,  // 9: tarn.v1.DiscardedShare.stricter_specs:type_name -> tarn.v1.DiscardedShare.StricterSpecsEntry
+	8,  // 10: tarn.v1.DiscardedShare.restored_from:type_name -> google.protobuf.Timestamp
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_discarded_proto_init() }
