@@ -50,3 +50,16 @@ func TestACancelledPromotionLeavesALocalCopyAsItWas(t *testing.T) {
 		t.Errorf("the replica is %v", r)
 	}
 }
+
+func TestAShareGoesPastAnEpochThatOnlyALocalCopyHas(t *testing.T) {
+	w := localCopyWorld(t)
+	w.must(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
+		Shares: []*raftv1.ShareTransition{{Id: "s", Isolation: &raftv1.IsolationChange{To: servesIsolated, ExpectedEpoch: 1}}},
+	}}})
+	w.twoServers, w.restored = true, true // only then do its hosts refuse an earlier epoch
+	w.hosts["a"].data["usb"].epoch = 3
+	w.run(10 * time.Second)
+	if f := w.group().GetFencing(); f.GetEpoch() != 4 || f.GetOwnerReplicaId() == "usb" {
+		t.Errorf("the fencing is %v", f)
+	}
+}

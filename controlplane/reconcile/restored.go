@@ -68,6 +68,9 @@ func (r *round) settleRestored(s *shareFacts) {
 	if s.fenced() {
 		known++
 	}
+	if local := s.epochOfLocalCopies(); local > known && (newest == nil || local > newest.epoch) && r.passForeignEpoch(s, local) {
+		return
+	}
 	found := &raftv1.FoundEpochs{ExpectedEpoch: s.fencing.GetEpoch(), HeardReplicaIds: heard}
 	if newest != nil && newest.epoch > known {
 		if r.passForeignEpoch(s, newest.epoch) {
@@ -79,6 +82,19 @@ func (r *round) settleRestored(s *shareFacts) {
 	if len(heard) > 0 || len(found.GetUnknown()) > 0 || s.news(found) {
 		r.proposeFound(s, found)
 	}
+}
+
+// epochOfLocalCopies returns the highest epoch that a local copy reports. Such a copy refuses assignments of an earlier one.
+func (s *shareFacts) epochOfLocalCopies() (epoch uint64) {
+	for _, rep := range s.replicas {
+		if !raftfsm.IsLocalCopy(rep) {
+			continue
+		}
+		if said, ok := reportedEpoch(rep, s.report(rep.GetId())); ok {
+			epoch = max(epoch, said.epoch)
+		}
+	}
+	return epoch
 }
 
 // settleMirror returns those of the heard replicas that may stay in a restored writable share. A brick
