@@ -81,7 +81,8 @@ func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
 func (o *oracle) checkUsersSnapshots() error {
 	for snap := range o.log.Snapshots() {
 		guid, status := zfs.GUID(snap.GetGuid()), o.log.SnapshotStatus(snap)
-		if snap.GetDeleting() || status == tarnv1.Status_STATUS_ERROR && !o.promisedSnapshots[snap.GetId()] {
+		promised := o.promisedSnapshots[snap.GetId()] && !o.orders.has(deleteSnapshot, o.history.usersSnapshots[guid])
+		if snap.GetDeleting() || status == tarnv1.Status_STATUS_ERROR && !promised {
 			continue
 		}
 		if status != tarnv1.Status_STATUS_AVAILABLE {

@@ -148,6 +148,9 @@ func (o *oracle) byHand(command func() error) error {
 		for _, d := range o.history.deliveries {
 			delete(d.due, h)
 		}
+		if snap, is := o.history.usersSnapshots[h.guid]; is && h.in.active {
+			o.orders.give(deleteSnapshot, snap)
+		}
 	}
 	o.checkInherited(len(gone) > 0)
 	return err

@@ -185,7 +185,7 @@ func (w *world) takeOver(args []string) error {
 	defer api.Close()
 	req := &tarnv1.TakeOverRequest{Off: []string{other.name}}
 	_, err := ask(w, api.Operator.TakeOver, req)
-	for tries := 1; tries < 4 && connect.CodeOf(err) == connect.CodeDeadlineExceeded; tries++ {
+	for tries := 1; tries < 4 && err != nil && connect.CodeOf(err) != connect.CodeFailedPrecondition; tries++ { // it may have taken effect
 		_, err = ask(w, api.Operator.TakeOver, req)
 	}
 	if err != nil {

@@ -43,6 +43,9 @@ func (r rule) keeps(h *holding) bool {
 		return false
 	}
 	oldest := time.Now().Add(-r.age + 2*time.Second)
+	if h.foreign && h.creation.Before(oldest) { // it stands for no boundary after its own age
+		return false
+	}
 	if r.distance == 0 {
 		return h.next.After(oldest)
 	}
