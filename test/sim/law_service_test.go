@@ -185,6 +185,10 @@ func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
 	if terms != f.terms {
 		f.terms, f.steady, f.confirmedBoot = terms, span{}, 0
 	}
+	if o.isReverting(share) { // no copy has reached the owner in the revert's epoch
+		f.heirs = nil
+		clear(f.inSyncAt)
+	}
 	f.hadCopy = f.hadCopy || len(copies) > 0
 	steady := served && s.hosts[owner].led.holds() && !isMoving(share)
 	for _, m := range copies {
