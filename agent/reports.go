@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"tarn/agent/assigned"
 	"tarn/agent/retention"
 	"tarn/internal/loop"
@@ -132,6 +134,8 @@ func (r *reports) compose(full bool) *tarnv1.ReportRequest {
 		for id := range r.latest {
 			if now := r.current(id); now != nil {
 				r.latest[id] = now
+			} else {
+				r.latest[id] = withoutLag(r.latest[id])
 			}
 		}
 		for id := range r.expected {
@@ -152,10 +156,21 @@ func (r *reports) giveBack(req *tarnv1.ReportRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, report := range req.GetReplicas() {
-		if _, known := r.latest[report.GetReplicaId()]; known {
-			r.changed[report.GetReplicaId()] = true
+		if latest, known := r.latest[report.GetReplicaId()]; known {
+			r.latest[report.GetReplicaId()], r.changed[report.GetReplicaId()] = withoutLag(latest), true
 		}
 	}
+}
+
+// withoutLag returns a report that may be sent late. The leader counts a lag from the arrival of its report, so an old
+// one would make the loss of a failover look shorter.
+func withoutLag(report *tarnv1.ReplicaReport) *tarnv1.ReplicaReport {
+	if report.GetLag() == nil {
+		return report
+	}
+	report = proto.CloneOf(report)
+	report.Lag = nil
+	return report
 }
 
 // history holds the values for metrics that are derived from a replica's successive reports.

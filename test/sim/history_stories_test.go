@@ -208,3 +208,13 @@ func TestTakeoverAfterACleanStop(t *testing.T) {
 		})
 	}
 }
+
+func TestCopyThatIsStartedAnewReportsNoOldLag(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr auto
+		0s copy a s2
+		23s mount s2 rw
+		150ms off s1
+		23s wait
+	`)
+}
