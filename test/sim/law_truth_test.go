@@ -99,7 +99,10 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 	return leftBehind || slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
 		l := o.ledgerOf(s.GetId())
 		// "Those that another tool took before the failover are kept aside", says the manual.
-		toolsAside := o.history.has(func(h *holding) bool { return h.in.aside && h.in.share == s.GetId() && h.foreign })
+		toolsAside := o.history.has(func(h *holding) bool {
+			_, isUsers := o.history.usersSnapshots[h.guid]
+			return h.in.aside && h.in.share == s.GetId() && (h.foreign || isUsers)
+		})
 		return len(l.lost) > 0 || toolsAside || o.hasOrderedRevert(group) || slices.ContainsFunc(s.GetLosses(), func(loss *tarnv1.Loss) bool {
 			_, stays := o.log.Replica(loss.GetReplicaId())
 			servedAgain := func(e *tarnv1.LineageEntry) bool {

@@ -48,33 +48,45 @@ const (
 	late    = 2 * time.Minute
 )
 
-var plots = []plot{
+var (
 	// A fault strikes a running operation.
-	{{soon, anyMachine, operations}, {100 * time.Millisecond, anyMachine, strikes}, {time.Second, anyMachine, strikes}},
+	strike = plot{{soon, anyMachine, operations}, {100 * time.Millisecond, anyMachine, strikes}, {time.Second, anyMachine, strikes}}
 	// An operator does not wait for a slow one.
-	{{soon, aCopy, "off off busy slow-unmounts lag"}, {aMinute, anyMachine, operations}, {atOnce, anyMachine, again}},
+	impatience = plot{{soon, aCopy, "off off off busy slow-unmounts lag"}, {aMinute, anyMachine, operations}, {atOnce, anyMachine, again}}
+	// People and programs on the owner are in the way.
+	obstruction = plot{{soon, theOwner, "busy pause-writes"}, {soon, theOwner, "revert roll-back promote"}, {late, anyMachine, "wait"}}
 	// The owner is lost while a copy is behind.
-	{
-		{later, aCopy, delays}, {later, theOwner, changes}, {late, theOwner, departures},
+	lateLoss = plot{
+		{aMinute, aCopy, delays}, {later, theOwner, changes}, {late, theOwner, departures},
 		{later, anyMachine, failovers}, {later, anyMachine, returns}, {later, anyMachine, "purge acknowledge delete-copy wait"},
-	},
+	}
 	// Its successor decides something, and is lost before the first owner is back.
-	{
+	seesaw = plot{
 		{later, theOwner, "off"}, {later, anyMachine, failovers}, {later, theOwner, changes},
 		{later, theOwner, "off"}, {soon, firstOwner, "boot"}, {later, anyMachine, failovers},
-	},
+	}
 	// Replicas get different histories, and tarn removes one of them.
-	{
+	removal = plot{
 		{soon, theOwner, "tool-timer tool-timer keep-copy keep"}, {aMinute, aCopy, "keep-copy snapshot lag wait wait"},
 		{aMinute, aCopy, "drain drain replace"}, {later, anyMachine, strikes + " wait wait wait wait wait wait"},
-	},
+	}
 	// A copy is away for long, while tarn makes a spare or drains the owner.
-	{
+	absence = plot{
 		{soon, anyMachine, "replicas replicas keep"}, {later, aCopy, "off isolate lag"}, {late, theOwner, "drain wait wait"},
 		{aMinute, anyMachine, returns}, {late, theOwner, "off wait wait"},
-	},
-	// People and programs on the owner are in the way.
-	{{soon, theOwner, "busy pause-writes"}, {soon, theOwner, "revert roll-back promote"}, {late, anyMachine, "wait"}},
+	}
+)
+
+// anyPlot prefers the plots that get far in this cluster.
+func (c chooser) anyPlot() plot {
+	plots := []plot{strike, strike, impatience, impatience, obstruction, lateLoss, seesaw, removal, absence}
+	if c.cluster.Hosts > 2 {
+		plots = append(plots, removal, removal, removal, absence, absence)
+	}
+	if c.tree {
+		plots = append(plots, lateLoss, lateLoss, lateLoss, lateLoss)
+	}
+	return pick(c.r, plots)
 }
 
 // playPlot yields the steps of a plot, and returns their number, or -1 if the schedule has ended.
