@@ -70,6 +70,9 @@ func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
 	if snap, is := o.history.usersSnapshots[h.guid]; is && !(o.history.keptStates[h.guid] && r.GetOffsite() != nil) {
 		return !o.orders.has(deleteSnapshot, snap)
 	}
+	if h.foreign && r.GetOffsite() != nil { // its step may be chosen before the tool's next snapshot shows that a rule keeps this one
+		return false
+	}
 	p, from, to := o.policyOf(r), h.in.machine, o.hostOf(r)
 	known := p.known[to] && (p.known[from] || len(o.rulesThatKeep(h)) > 0 && len(o.history.policies[r.GetId()]) == 1)
 	return known && !from.host.wasFull && !to.host.wasFull &&

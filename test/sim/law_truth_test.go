@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -92,29 +93,34 @@ func (o *oracle) isOrphan(d *dataset) bool {
 	return d.replica != "" && !d.aside && !known
 }
 
-// mayHaveLost reports whether a group has lost writes or a snapshot, or a former owner can no longer show that it has not.
+// mayHaveLost reports whether a group has lost writes, a snapshot or a dataset, or a former owner can no longer show that it
+// has not.
 func (o *oracle) mayHaveLost(groupID string) bool {
-	group, _ := o.log.Share(o.groupOf(groupID))
-	leftBehind := group.GetTree() != nil && slices.ContainsFunc(o.history.datasets, o.isOrphan)
-	return leftBehind || slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
-		l := o.ledgerOf(s.GetId())
-		// "Those that another tool took before the failover are kept aside", says the manual.
-		toolsAside := o.history.has(func(h *holding) bool {
+	group := o.shareWith(o.groupOf(groupID))
+	leftBehind := func(d *dataset) bool {
+		return o.isOrphan(d) || d.replica == "" && strings.HasPrefix(d.name, d.pool+"/"+group.GetName()+"/")
+	}
+	wasReverted := func(order revertOrder) bool { return order.group == group.GetId() }
+	if group.GetTree() != nil && slices.ContainsFunc(o.history.datasets, leftBehind) || slices.ContainsFunc(o.revertOrders, wasReverted) {
+		return true
+	}
+	return slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
+		lostSnapshot := func(h *holding) bool {
 			_, isUsers := o.history.usersSnapshots[h.guid]
 			return h.in.aside && h.in.share == s.GetId() && (h.foreign || isUsers)
-		})
-		return len(l.lost) > 0 || toolsAside || o.hasOrderedRevert(group) || slices.ContainsFunc(s.GetLosses(), func(loss *tarnv1.Loss) bool {
-			_, stays := o.log.Replica(loss.GetReplicaId())
-			servedAgain := func(e *tarnv1.LineageEntry) bool {
-				return e.GetOwnerReplicaId() == loss.GetReplicaId() && e.GetEpoch() > loss.GetReport().GetEpochTo()
-			}
-			return !stays || slices.ContainsFunc(s.GetFencing().GetLineage(), servedAgain) || len(loss.GetReport().GetLostSnapshots()) > 0
-		})
+		}
+		return len(o.ledgerOf(s.GetId()).lost) > 0 || o.history.has(lostSnapshot) ||
+			slices.ContainsFunc(s.GetLosses(), func(l *tarnv1.Loss) bool { return !o.canBeWithdrawn(s, l) })
 	})
 }
 
-func (o *oracle) hasOrderedRevert(group *tarnv1.Share) bool {
-	return slices.ContainsFunc(o.revertOrders, func(order revertOrder) bool { return order.group == group.GetId() })
+// canBeWithdrawn is false if a loss names a snapshot, or its former owner is gone, or has been active again.
+func (o *oracle) canBeWithdrawn(s *tarnv1.Share, l *tarnv1.Loss) bool {
+	_, stays := o.log.Replica(l.GetReplicaId())
+	servedAgain := func(e *tarnv1.LineageEntry) bool {
+		return e.GetOwnerReplicaId() == l.GetReplicaId() && e.GetEpoch() > l.GetReport().GetEpochTo()
+	}
+	return stays && len(l.GetReport().GetLostSnapshots()) == 0 && !slices.ContainsFunc(s.GetFencing().GetLineage(), servedAgain)
 }
 
 // checkFullCopies demands that no copy was put aside for lack of a common snapshot while the share went on from its files.
