@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -35,10 +36,24 @@ const revertPatience = time.Minute
 // cancels it.
 func (w *Worker) giveUpRevert() {
 	s, f := &w.s, cmp.Or(w.failures[doStopTarget], w.failures[doUnmount])
-	if f != nil && s.lease && s.a.GetReverting() && s.f.ds != nil && s.reverting() && s.open() && s.f.marks.Role == inventory.RolePrimary && s.f.marks.Op == "" &&
-		s.revertErr == nil && time.Since(s.begun) >= revertPatience {
+	unbegun := s.a.GetReverting() && s.f.ds != nil && s.reverting() && s.f.marks.Role == inventory.RolePrimary && s.f.marks.Op == ""
+	switch {
+	case !unbegun || !s.lease || s.revertErr != nil:
+	case !s.hasBase() && !s.a.GetPaused(): // retention has run since the host listed its states
+		s.revertErr = errStateIsGone
+	case f != nil && s.open() && time.Since(s.begun) >= revertPatience:
 		s.revertErr = fmt.Errorf("the revert cannot begin, and is cancelled: %w", f.err)
 	}
+}
+
+var errStateIsGone = errors.New("the revert is cancelled: the dataset no longer has that state")
+
+// revertErrCode tells the leader why the revert was given up.
+func (s *state) revertErrCode() tarnv1.ReplicaErrorCode {
+	if errors.Is(s.revertErr, errStateIsGone) {
+		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED
+	}
+	return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY
 }
 
 // forked returns the newest snapshot that the dataset has in common with the share's history, if the

@@ -92,3 +92,16 @@ func TestRevertIsGivenUp(t *testing.T) {
 	c.until("the copy can take over", func() bool { return inSync(a, b)() && b.report().GetReady() && b.report().GetObservedEpoch() == 3 })
 	c.reads(a, a.dataset(), "kept\n")
 }
+
+// TestRevertToAStateThatIsGoneIsRefused so that the leader cancels it. Retention may run after the host has listed its states.
+func TestRevertToAStateThatIsGoneIsRefused(t *testing.T) {
+	c, a, _ := pairOn(t, inMemory)
+	a.lease.set(2)
+	reverting := a.active(2)
+	reverting.Reverting = true
+	a.reverted(reverting, 2, 12345, a)
+	c.until("it is refused", func() bool { return a.report().GetRefusedRevertEpoch() == 2 })
+	if e := a.report().GetError(); e.GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED || !e.GetRetrying() {
+		t.Errorf("it reports %v", e)
+	}
+}

@@ -137,6 +137,13 @@ func (r *round) finishRootChange(s *shareFacts) {
 	}
 }
 
+func whyNotReverted(report *tarnv1.ReplicaReport) string {
+	if report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED {
+		return "its host has removed that state meanwhile. `tarn share history` lists the others."
+	}
+	return "its files stayed in use on its host. Stop the programs that use them, and revert again."
+}
+
 func (s *shareFacts) lacksDataset(report *tarnv1.ReplicaReport) bool {
 	missing := report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING
 	return missing && fatal(report) && report.GetObservedEpoch() == s.fencing.GetEpoch()
@@ -151,8 +158,7 @@ func (r *round) finishRevert(s *shareFacts) {
 		return
 	case report.GetRefusedRevertEpoch() == s.fencing.GetEpoch() && r.view.CommandVersion() >= raftfsm.Version9:
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
-		r.reportFailure(s, shareResource(s), actionRevert,
-			"The revert was cancelled, and the share is unchanged: its files stayed in use on its host. Stop the programs that use them, and revert again.")
+		r.reportFailure(s, shareResource(s), actionRevert, "The revert was cancelled, and the share is unchanged: "+whyNotReverted(report))
 		return
 	case raftfsm.IsMember(s.Share) && s.lacksDataset(report) && r.view.CommandVersion() >= raftfsm.Version9: // or it would never leave its group
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})

@@ -62,6 +62,9 @@ func (o *oracle) checkInstant(l *ledger, m mount, present *version, missing []*v
 	if l.writer.replica == m.replica || !o.instants.promised[m.replica] || o.forecasts[op].noInstant || o.voidedLog.covers(l.head) {
 		return
 	}
+	if present != nil { // a former owner goes on from its own branch, and the earlier writes of the other one were lost before
+		missing = slices.DeleteFunc(slices.Clone(missing), func(v *version) bool { return v.at.Before(present.at) })
+	}
 	c := o.instants.cuts[op]
 	if present != nil && (c.kept == nil || present.at.After(c.kept.at)) {
 		c.kept = present

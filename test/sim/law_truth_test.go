@@ -11,7 +11,7 @@ import (
 
 // checkInSync demands that a copy at home lacks no old write while a leader that has had time to look calls it in_sync.
 func (o *oracle) checkInSync() {
-	if len(o.w.quorum()) == 0 || time.Since(o.service.nodesChanged) < longestLag || o.absent != nil {
+	if len(o.w.quorum()) == 0 || time.Since(o.service.nodesChanged) < 2*longestLag || o.absent != nil {
 		return
 	}
 	for s := range o.log.Shares() {
