@@ -39,6 +39,8 @@ type Copy struct {
 	entry *Entry
 	// below is the space that the datasets below it use.
 	below int64
+	// repeats counts the last States that another tool has taken without a change.
+	repeats int
 }
 
 // Pool returns the name of the copy's pool.
@@ -77,6 +79,8 @@ func (c Copy) Source() *tarnv1.RecordedDataset {
 
 // Copies returns the copies on all pools by their shares' names, and the base datasets of the pools that are away.
 func (l Local) Copies(ctx context.Context) (all []Copy, away []string, err error) {
+	comparing, cancel := context.WithTimeout(ctx, comparingTime)
+	defer cancel()
 	for _, root := range l.Roots {
 		list, err := l.Engine.Datasets(ctx, root)
 		if errors.Is(err, zfs.ErrNotExist) || errors.Is(err, zfs.ErrPoolUnavailable) {
@@ -94,7 +98,7 @@ func (l Local) Copies(ctx context.Context) (all []Copy, away []string, err error
 		}
 		for _, d := range list {
 			if c := l.describe(d, versions[d.Name]); c.ShareID != "" && len(c.States) > 0 {
-				c.below = below[d.Name]
+				c.below, c.repeats = below[d.Name], l.repeatsAtEnd(comparing, c.States)
 				here = append(here, c)
 			}
 		}
@@ -103,6 +107,21 @@ func (l Local) Copies(ctx context.Context) (all []Copy, away []string, err error
 	slices.SortStableFunc(all, func(a, b Copy) int { return cmp.Compare(a.ShareName, b.ShareName) })
 	return all, away, nil
 }
+
+// repeatsAtEnd counts the last snapshots that are another tool's, and have the files of the one before. That tool may run on
+// this host, so their times do not tell the age of the files.
+func (l Local) repeatsAtEnd(ctx context.Context, states zfs.History) (n int) {
+	for i := len(states) - 1; i > 0 && naming.IsForeign(states[i].Name) && !naming.IsMarked(states[i].Name); i-- {
+		if change, err := l.Engine.Compare(ctx, states[i-1], states[i]); err != nil || change > zfs.ChangeBookkeeping {
+			break
+		}
+		n++
+	}
+	return n
+}
+
+// comparingTime limits the search for such snapshots in all copies. The later ones then have the time of their last snapshot.
+const comparingTime = 10 * time.Second
 
 func (l Local) describe(d zfs.Dataset, versions zfs.History) Copy {
 	share, replica := inventory.Owner(d)
@@ -123,7 +142,8 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 	m := &tarnv1.StoredCopy{
 		Dataset: c.Name, Guid: uint64(c.GUID), ShareId: c.ShareID, ReplicaId: marks.GetReplicaId(), Epoch: marks.GetEpoch(), Encrypted: c.Encrypted,
 		InheritsKey: c.InheritsPoolKey() || c.Encrypted && c.EncryptionRoot != c.Name && c.Origin == "",
-		Divergent:   c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)), NewestAt: timestamppb.New(c.States.Newest().Creation),
+		Divergent:   c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)),
+		NewestAt: timestamppb.New(c.States[len(c.States)-1-c.repeats].Creation),
 		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
 		Stays: c.journal().Message(), DivergentReason: inventory.CopyOf(c.Dataset).GetReason(), DivergentAt: inventory.CopyOf(c.Dataset).GetCreatedAt(),
 	}

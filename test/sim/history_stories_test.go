@@ -218,3 +218,13 @@ func TestCopyThatIsStartedAnewReportsNoOldLag(t *testing.T) {
 		23s wait
 	`)
 }
+
+func TestRecoveryFromACopyThatAnotherToolHasSnapshotted(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true}, `
+		0s share a s1 dr manual
+		0s copy a box
+		20s off s1
+		20s tool-snapshot box
+		5s recover a s2
+	`)
+}
