@@ -74,7 +74,10 @@ func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
 		return false
 	}
 	p, from, to := o.policyOf(r), h.in.machine, o.hostOf(r)
-	known := p.known[to] && (p.known[from] || len(o.rulesThatKeep(h)) > 0 && len(o.history.policies[r.GetId()]) == 1)
+	known := p.known[from] || len(o.rulesThatKeep(h)) > 0
+	if len(o.history.policies[r.GetId()]) > 1 { // a step that was chosen under the former policy may still be under way
+		known = p.known[from] && p.known[to] && h.creation.After(p.learned)
+	}
 	return known && !from.host.wasFull && !to.host.wasFull &&
 		slices.ContainsFunc(p.rules, func(r rule) bool { return r.distance > 0 && r.keeps(h) })
 }

@@ -16,7 +16,7 @@ func (o *oracle) checkInSync() {
 	}
 	for s := range o.log.Shares() {
 		l := o.ledgerOf(s.GetId())
-		if isMoving(s) || l.writer.epoch != s.GetFencing().GetEpoch() {
+		if isMoving(s) || l.writer.epoch != s.GetFencing().GetEpoch() || time.Since(l.servedSince) < longestLag {
 			continue
 		}
 		for _, r := range o.log.ReplicasOfShare(s.GetId()) {

@@ -62,8 +62,9 @@ type policy struct {
 	rules []rule
 	// since is when the log got it, and ended when it was replaced.
 	since, ended time.Time
-	// known has the hosts that certainly know it.
-	known map[*machine]bool
+	// known has the hosts that certainly know it, and learned is when the last of them was added.
+	known   map[*machine]bool
+	learned time.Time
 }
 
 // notePolicies follows the policy of each replica in the log.
@@ -86,8 +87,10 @@ func (o *oracle) notePolicies() {
 		}
 		present := all[len(all)-1]
 		for _, m := range o.w.hosts {
-			if o.service.hasHeard(m, present.since) {
-				present.known[m] = true
+			if o.service.hasHeard(m, present.since) && o.service.hosts[m].led.lasts(refusalTime) { // it may wait to be admitted
+				if !present.known[m] {
+					present.known[m], present.learned = true, time.Now()
+				}
 			}
 		}
 	}
