@@ -144,7 +144,7 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 		InheritsKey: c.InheritsPoolKey() || c.Encrypted && c.EncryptionRoot != c.Name && c.Origin == "",
 		Divergent:   c.Divergent, Name: c.ShareName, Label: c.Label, UsedBytes: max(0, c.Used-c.below), States: int32(len(c.States)),
 		NewestAt: timestamppb.New(c.States[len(c.States)-1-c.repeats].Creation),
-		Keep: c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
+		Keep:     c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
 		Stays: c.journal().Message(), DivergentReason: inventory.CopyOf(c.Dataset).GetReason(), DivergentAt: inventory.CopyOf(c.Dataset).GetCreatedAt(),
 	}
 	if q.GetAt() != nil {

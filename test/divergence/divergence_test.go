@@ -312,6 +312,7 @@ func (nobody) Properties(context.Context, stream.Request) (stream.Properties, er
 	return stream.Properties{}, errors.New("there is no source")
 }
 func (nobody) Follow(*tarnv1.Source, func()) *stream.Following { return nil }
+func (nobody) Stopped(string) *tarnv1.CleanStop                { return nil }
 func (nobody) Held(string, string, uint64) bool                { return false }
 func (nobody) Changed() <-chan struct{}                        { return nil }
 func (nobody) Suspend(context.Context, string) error           { return nil }
