@@ -26,7 +26,8 @@ func TestIdleTreeGetsARoundForEachShape(t *testing.T) {
 		}
 		c.Set(root)
 		c.Set(member)
-		if whole := (asof.Shape{"root": "", "member": "m"}); round(whole) != round(whole) {
+		whole := asof.Shape{"root": "", "member": "m"}
+		if first := round(whole); round(whole) != first {
 			t.Error("an unchanged tree gets new rounds")
 		}
 		member.Member = "renamed"
