@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -86,7 +87,7 @@ func TestFullMeansEveryAssignedReplica(t *testing.T) {
 	}
 }
 
-// Lag moves without anything being published: a full report asks for it anew.
+// Lag moves without anything being published: a full report asks for it anew, and has none if the worker cannot say.
 func TestFullReportTellsTheLagOfNow(t *testing.T) {
 	r := reportsOf(workersOf{"a": {ReplicaId: "a", Lag: durationpb.New(7 * time.Second)}})
 	r.expect(assigned.Change{Whole: true, Revision: 5, After: []*tarnv1.Assignment{{ReplicaId: "a"}, {ReplicaId: "b"}}})
@@ -94,8 +95,8 @@ func TestFullReportTellsTheLagOfNow(t *testing.T) {
 	r.publish(&tarnv1.ReplicaReport{ReplicaId: "b", Lag: durationpb.New(time.Second)})
 	sent := r.compose(true)
 	for _, report := range sent.GetReplicas() {
-		if want := map[string]time.Duration{"a": 7 * time.Second, "b": time.Second}[report.GetReplicaId()]; report.GetLag().AsDuration() != want {
-			t.Errorf("lag of %s is %s, want %s", report.GetReplicaId(), report.GetLag().AsDuration(), want)
+		if want := map[string]*durationpb.Duration{"a": durationpb.New(7 * time.Second)}[report.GetReplicaId()]; !proto.Equal(report.GetLag(), want) {
+			t.Errorf("lag of %s is %v, want %v", report.GetReplicaId(), report.GetLag(), want)
 		}
 	}
 	if len(sent.GetReplicas()) != 2 {

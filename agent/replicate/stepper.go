@@ -84,7 +84,7 @@ func NewStepper(cfg Config, a *tarnv1.Assignment, m Memory, dataset zfs.GUID) (S
 		s.export = &exportState{active: m.Exported, readOnly: m.ReadOnly}
 	}
 	if m.Diverged {
-		s.diverged = &m.Common
+		s.diverged, s.forkStays = &m.Common, true // in the model each snapshot after a fork counts as changed
 	}
 	return Stepper{w}, nil
 }

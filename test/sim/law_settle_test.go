@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,7 +142,7 @@ func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
 			return nil, fmt.Errorf("%s still takes writes", m.machine.name)
 		}
 	}
-	if err := w.oracle.checkUsersSnapshots(); err != nil {
+	if err := cmp.Or(w.checkTreesFollowed(), w.oracle.checkUsersSnapshots()); err != nil {
 		return nil, err
 	}
 	if w.oracle.absent != nil && w.oracle.voidedLog != nil {

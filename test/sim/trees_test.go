@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -119,6 +120,14 @@ func (w *world) serverOf(dataset string) *machine {
 	return nil
 }
 
+// checkTreesFollowed returns an error until tarn has had the time to notice a person's last change of a tree.
+func (w *world) checkTreesFollowed() error {
+	if time.Since(w.treeChanged) < longestLag {
+		return errors.New("a tree has just been changed")
+	}
+	return nil
+}
+
 // changeTree runs a command on the host that serves the tree of a dataset.
 func (w *world) changeTree(dataset string, command func(context.Context, *memzfs.Host) error) error {
 	root, _, _ := strings.Cut(dataset, "/")
@@ -127,6 +136,7 @@ func (w *world) changeTree(dataset string, command func(context.Context, *memzfs
 		return errUntrue
 	}
 	w.oracle.service.forget(m)
+	w.treeChanged = time.Now()
 	return w.oracle.byHand(func() error { return command(byTool, m.host.pool.Load()) })
 }
 
