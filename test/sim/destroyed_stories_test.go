@@ -7,14 +7,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The laws allow more time than these stories do, so they have steps that say what is expected.
-func init() {
-	historyCalls = append(historyCalls,
-		event{"idle-with-rpo", 0, nil, (*world).idleWithRPO},
-		event{"expect-server", 0, nil, (*world).expectServer},
-		event{"expect-members", 0, nil, (*world).expectMembers},
-		event{"expect-no-failure", 0, nil, (*world).expectNoFailure},
-	)
+// expectations are steps for stories that allow less time than the laws do.
+var expectations = []event{
+	{"idle-with-rpo", 0, nil, (*world).idleWithRPO},
+	{"expect-server", 0, nil, (*world).expectServer},
+	{"expect-members", 0, nil, (*world).expectMembers},
+	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
 }
 
 // idleWithRPO takes a tree and its RPO. The writes end, since the laws know only one RPO.
@@ -49,7 +47,8 @@ func (w *world) expectNoFailure([]string) error {
 	status, err := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
 	for _, count := range status.GetProblemCounts() {
 		switch count.GetKind() {
-		case tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING:
+		case tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR,
+			tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING:
 			w.broken(settles, "the status has %v: %v", count, status.GetProblems())
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // defaultPolicy has a boundary every 20 s, for longer than any schedule lasts.
@@ -193,8 +194,9 @@ func (w *world) purge(args []string) error {
 	for _, d := range list.GetDivergentCopies() {
 		if cmp.Or(d.GetGroupId(), d.GetShareId()) == group {
 			w.oracle.settleLosses(w.oracle.shareWith(group))
-			w.oracle.orders.give(purgeDivergent, guidOf(d.GetGuid()))
-			_, refusal := ask(w, w.api.Replicas.PurgeDivergentCopy, &tarnv1.PurgeDivergentCopyRequest{Guid: d.GetGuid(), HostId: d.GetHostId(), Reason: "simulation"})
+			w.oracle.orders.give(purgeDivergent, zfs.GUID(d.GetGuid()))
+			req := &tarnv1.PurgeDivergentCopyRequest{Guid: d.GetGuid(), HostId: d.GetHostId(), Reason: "simulation"}
+			_, refusal := ask(w, w.api.Replicas.PurgeDivergentCopy, req)
 			err = cmp.Or(err, refusal)
 		}
 	}

@@ -64,7 +64,7 @@ func (o *oracle) checkDelivery(d *delivery, s *tarnv1.Share, r *tarnv1.Replica, 
 	})
 }
 
-// isWanted reports whether the owner has to send a state to a copy. History.md lets a copy skip the states of a rule with all,
+// isWanted reports whether the owner has to send a state to a copy. The manual lets a copy skip the states of a rule with all,
 // and those for which either pool has no room.
 func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
 	if snap, is := o.history.usersSnapshots[h.guid]; is && !(o.history.keptStates[h.guid] && r.GetOffsite() != nil) {
@@ -97,7 +97,8 @@ func (o *oracle) checkUsersSnapshots() error {
 		for _, r := range o.log.ReplicasOfShare(snap.GetShareId()) {
 			states := o.history.statesOf(r)
 			isPast := o.history.states[guid] != nil && newest(states) != o.history.states[guid].version
-			if (r.GetOffsite() == nil || isPast && !snap.GetFromHistory()) && !slices.ContainsFunc(states, func(h *holding) bool { return h.guid == guid }) {
+			isDue := r.GetOffsite() == nil || isPast && !snap.GetFromHistory()
+			if isDue && !slices.ContainsFunc(states, func(h *holding) bool { return h.guid == guid }) {
 				return fmt.Errorf("%s lacks the snapshot %s of %s", o.placeOf(r), snap.GetName(), o.nameOf(snap.GetShareId()))
 			}
 		}

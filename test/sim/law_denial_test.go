@@ -68,7 +68,8 @@ func (o *oracle) checkClients() {
 	}
 	for _, m := range o.mounts {
 		l, group := o.ledgerOf(m.share), o.shareWith(o.groupOf(m.share))
-		if l.writer != m || time.Since(l.servedSince) < exportTime(group) || isStopped(group) || o.shareWith(m.share).GetFencing().GetEpoch() != m.epoch {
+		isEnding := isStopped(group) || o.shareWith(m.share).GetFencing().GetEpoch() != m.epoch
+		if l.writer != m || time.Since(l.servedSince) < exportTime(group) || isEnding {
 			continue
 		}
 		for client, rule := range o.denials.allowed {

@@ -25,7 +25,7 @@ func (s statedLoss) covers(v *version) bool { return !v.at.Before(s.from) && !v.
 // realLoss is a run of confirmed writes that a new writer has lacked.
 type realLoss struct {
 	first, last *version
-	// unknown is set while the log cannot know of it: see oracle.voidedLog. unchecked is set if it followed a clean stop.
+	// unknown is set while the log cannot know of it: see voidedLog. unchecked is set if it followed a clean stop.
 	unknown, unchecked bool
 	// settled is set once an operator has acknowledged it, or has purged the data.
 	settled bool
@@ -159,7 +159,8 @@ func (o *oracle) checkConsent(m mount, loss *realLoss) {
 		said.longest = new(failoverLimit)
 	}
 	if loss.first.at.Before(said.keptUntil) {
-		o.w.broken(lossIsAsStated, "%s has lost the write of %s, and the plan kept all up to %s", o.nameOf(m.share), o.clock(loss.first.at), o.clock(said.keptUntil))
+		o.w.broken(lossIsAsStated, "%s has lost the write of %s, and the plan kept all up to %s",
+			o.nameOf(m.share), o.clock(loss.first.at), o.clock(said.keptUntil))
 	}
 	if span := loss.last.at.Sub(loss.first.at); said.longest != nil && o.w.cluster.hasThirdVote() && span > *said.longest+o.w.cluster.leaseTime() {
 		o.w.broken(lossIsAsStated, "%s has lost the writes of %s, and at most %s were agreed to", o.nameOf(m.share), span, *said.longest)

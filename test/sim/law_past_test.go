@@ -64,7 +64,8 @@ func (o *oracle) isReverted(shareID string, v *version) bool {
 func (o *oracle) checkRevert(l *ledger, m mount, present *version) {
 	for _, r := range o.reverts {
 		if r.share == m.share && r.epoch == m.epoch && l.writer.epoch < m.epoch && present != r.to {
-			o.w.broken(pastComesBack, "after a revert to %s, %s serves %s with %s", o.describe(r.to), m.machine.name, o.nameOf(m.share), o.describe(present))
+			o.w.broken(pastComesBack, "after a revert to %s, %s serves %s with %s",
+				o.describe(r.to), m.machine.name, o.nameOf(m.share), o.describe(present))
 		}
 	}
 }
@@ -108,5 +109,3 @@ func (o *oracle) checkChosenForRecovery(states []*holding, moment, at time.Time)
 		o.w.broken(pastComesBack, "the recovery of %s chooses the state of %s", o.clock(at), o.clock(moment))
 	}
 }
-
-func guidOf(n uint64) zfs.GUID { return zfs.GUID(n) }

@@ -170,7 +170,8 @@ func (o *oracle) serves(s *tarnv1.Share) bool {
 func (s *service) factsOf(share *tarnv1.Share) *shareFacts {
 	if s.shares[share.GetId()] == nil {
 		s.shares[share.GetId()] = &shareFacts{
-			replicating: map[*machine]*span{}, inSyncAt: map[*machine]time.Time{}, unkept: make([]span, len(promises)), hadCopy: s.w.oracle.voidedLog != nil,
+			replicating: map[*machine]*span{}, inSyncAt: map[*machine]time.Time{}, unkept: make([]span, len(promises)),
+			hadCopy: s.w.oracle.voidedLog != nil,
 		}
 	}
 	return s.shares[share.GetId()]
@@ -272,7 +273,8 @@ func stopsOnIsolation(s *tarnv1.Share) bool { return s.GetExtraSpecs()["tarn:on_
 func (s *service) bootsAlone(share *tarnv1.Share, f *shareFacts) bool {
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
-	return !f.hadCopy && !stopsOnIsolation(share) && f.confirmedBoot > 0 && owner.works() && s.hosts[owner].nodeBoot == f.confirmedBoot && owner.boots > f.confirmedBoot
+	hasBootedAlone := f.confirmedBoot > 0 && s.hosts[owner].nodeBoot == f.confirmedBoot && owner.boots > f.confirmedBoot
+	return !f.hadCopy && !stopsOnIsolation(share) && owner.works() && hasBootedAlone
 }
 
 func (s *service) failsOver(share *tarnv1.Share, _ *shareFacts) bool {
@@ -313,7 +315,8 @@ func valid(call func(*world, []string) error) func(*world, []string) error {
 	return func(w *world, args []string) error {
 		s, share := &w.oracle.service, w.oracle.share(args[0])
 		deleted := w.oracle.orders.has(deleteShare, share.GetId())
-		healthy := s.healthy.lasts(learningTime) && share != nil && !deleted && !isMoving(share) && !w.oracle.isReverting(share) && s.factsOf(share).steady.lasts(learningTime)
+		atRest := share != nil && !deleted && !isMoving(share) && !w.oracle.isReverting(share)
+		healthy := s.healthy.lasts(learningTime) && atRest && s.factsOf(share).steady.lasts(learningTime)
 		err := call(w, args)
 		if err != nil && healthy && !errors.Is(err, errUntrue) && s.factsOf(share).steady.lasts(learningTime) {
 			w.broken(isServed, "a healthy cluster refuses a valid request: %v", err)

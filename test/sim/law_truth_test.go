@@ -7,6 +7,7 @@ import (
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // checkInSync demands that a copy at home lacks no old write while a leader that has had time to look calls it in_sync.
@@ -78,7 +79,7 @@ func (w *world) checkListed() error {
 	copies, _ := ask(w, w.api.Replicas.ListDivergentCopies, &tarnv1.ListDivergentCopiesRequest{AllProjects: true}) // a failure lists nothing
 	orphans, _ := ask(w, w.api.Replicas.ListUnknownReplicas, &tarnv1.ListUnknownReplicasRequest{})
 	for _, d := range unlisted {
-		isCopy := func(c *tarnv1.DivergentCopy) bool { return guidOf(c.GetGuid()) == d.guid }
+		isCopy := func(c *tarnv1.DivergentCopy) bool { return zfs.GUID(c.GetGuid()) == d.guid }
 		isOrphan := func(u *tarnv1.UnknownReplica) bool { return u.GetReplicaId() == d.replica }
 		held := d.machine.host.offsite && (o.orders.has(deleteReplica, d.replica) || o.orders.has(purgeDivergent, d.guid))
 		if !held && !slices.ContainsFunc(copies.GetDivergentCopies(), isCopy) && !slices.ContainsFunc(orphans.GetUnknownReplicas(), isOrphan) {

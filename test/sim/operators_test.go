@@ -37,7 +37,8 @@ func (w *world) createShare(args []string) error {
 	if _, err := ask(w, w.api.ShareTypes.CreateShareType, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs}); err != nil {
 		return err
 	}
-	_, err := ask(w, w.api.Shares.CreateShare, &tarnv1.CreateShareRequest{Name: name, SizeGib: 1, ShareType: name, OnlyHost: w.place(args[1]).String()})
+	req := &tarnv1.CreateShareRequest{Name: name, SizeGib: 1, ShareType: name, OnlyHost: w.place(args[1]).String()}
+	_, err := ask(w, w.api.Shares.CreateShare, req)
 	if err == nil {
 		w.within(time.Minute, func() bool {
 			return w.oracle.ownerOf(w.oracle.share(name)).GetStatus() == tarnv1.Status_STATUS_AVAILABLE

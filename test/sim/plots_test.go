@@ -28,11 +28,14 @@ const (
 	firstOwner // the owner at the beginning of the plot
 )
 
+// An event that is named several times is drawn more often.
 const (
 	operations = "promote promote force revert revert revert-to drain copy delete-copy snapshot drop-snapshot deny evacuate purge recover-at"
-	strikes    = "off off off-leader crash isolate lag tear fill busy slow-unmounts lose-pool freeze tool-snapshot cancel revert revert snapshot force zfs-rename"
-	delays     = "lag lag tear fill stop slow-member slow-member slow-member pause-writes wait"
-	changes    = "snapshot snapshot deny deny keep-copy tool-snapshot zfs-destroy zfs-destroy zfs-destroy zfs-destroy zfs-rename zfs-rename zfs-create pause-writes wait"
+	strikes    = "off off off-leader crash isolate lag tear fill busy slow-unmounts lose-pool freeze " +
+		"tool-snapshot cancel revert revert snapshot force zfs-rename"
+	delays  = "lag lag tear fill stop slow-member slow-member slow-member pause-writes wait"
+	changes = "snapshot snapshot deny deny keep-copy tool-snapshot " +
+		"zfs-destroy zfs-destroy zfs-destroy zfs-destroy zfs-rename zfs-rename zfs-create pause-writes wait"
 	departures = "off off off off isolate shut-down lose-pool"
 	failovers  = "fail-over fail-over force force-within take-over take-over recover await"
 	// again stands for the event of the last stage, with new arguments.

@@ -77,7 +77,8 @@ func (w *world) isHealthy() bool {
 	troubled := func(m *machine) bool {
 		return !m.works() || m.host.any() || !w.oracle.isMember(m) || w.oracle.needsInvitation(m)
 	}
-	return len(w.net.dropped)+len(w.net.blocked) == 0 && len(w.quorum()) == len(w.nodes) && w.oracle.absent == nil && !slices.ContainsFunc(w.hosts, troubled)
+	linked := len(w.net.dropped)+len(w.net.blocked) == 0 && len(w.quorum()) == len(w.nodes)
+	return linked && w.oracle.absent == nil && !slices.ContainsFunc(w.hosts, troubled)
 }
 
 // isGone reports whether a host is off, or has lost all its links.

@@ -216,10 +216,11 @@ func (w *world) renameNamesakes() {
 func (w *world) renameOrphans() {
 	for _, m := range w.hosts {
 		for _, s := range w.oracle.shares() {
-			for _, poolName := range w.poolsOf(m) {
-				pool, name := m.host.pool.Load(), poolName+"/"+s.GetName()
+			for _, root := range w.poolsOf(m) {
+				pool, name := m.host.pool.Load(), root+"/"+s.GetName()
 				d, _, exists := pool.Peek(name)
-				if _, known := w.oracle.log.Replica(strings.TrimPrefix(d.Local("tarn:replica"), "released.")); exists && !known && w.serverOf(s.GetName()) != m && d.Newest != "" {
+				_, known := w.oracle.log.Replica(strings.TrimPrefix(d.Local("tarn:replica"), "released."))
+				if exists && !known && w.serverOf(s.GetName()) != m && d.Newest != "" {
 					_ = pool.Rename(byTool, name, name+"-"+uuid.NewString()) // the next look tries again
 				}
 			}
