@@ -31,7 +31,7 @@ func (w *world) mountReplicas(args []string) error {
 	pool := m.host.pool.Load()
 	for _, d := range pool.PeekTree(poolName) {
 		role := d.Local("tarn:role")
-		if role == "" || role == "divergent" || d.Mountpoint == "" || d.Mounted && !d.ReadOnly {
+		if role == "" || role == "divergent" || d.Local("tarn:inert") != "" || d.Mountpoint == "" || d.Mounted && !d.ReadOnly {
 			continue
 		}
 		if !d.ReadOnly || args[1] == "rw" {

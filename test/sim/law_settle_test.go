@@ -77,7 +77,11 @@ func (w *world) settle() {
 // checkStillWorks demands that a settled share can be given a snapshot, and be promoted to a copy, whatever its past.
 func (w *world) checkStillWorks(s *tarnv1.Share) {
 	expect := func(next step, done func() bool) {
-		if err := w.take(next); w.verdict == nil && (err != nil || !w.within(time.Minute, done)) {
+		err := w.take(next)
+		if err != nil && w.oracle.hadMaintenance && w.oracle.log.ShareStatus(w.oracle.share(s.GetName())) != tarnv1.Status_STATUS_AVAILABLE {
+			return // a drain has begun to move it
+		}
+		if w.verdict == nil && (err != nil || !w.within(time.Minute, done)) {
 			w.describe()
 			w.broken(settles, "a healthy cluster does not carry out `%s`: %v", next, err)
 		}
