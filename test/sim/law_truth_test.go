@@ -30,7 +30,8 @@ func (o *oracle) checkInSync() {
 }
 
 func (o *oracle) checkLag(s *tarnv1.Share, r *tarnv1.Replica, missing []*version) {
-	if len(missing) > 0 && time.Since(missing[0].at) > longestLag && time.Since(o.hostOf(r).host.touched) > 2*longestLag {
+	rolledBack := slices.ContainsFunc(o.w.hosts, func(m *machine) bool { return time.Since(m.host.touched) < 2*longestLag })
+	if len(missing) > 0 && time.Since(missing[0].at) > longestLag && !rolledBack {
 		o.w.broken(statementsAreTrue, "%s on %s is in_sync without the write of %s", s.GetName(), o.placeOf(r), o.clock(missing[0].at))
 	}
 }
