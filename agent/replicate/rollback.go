@@ -74,6 +74,19 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 	}
 }
 
+// noticeLostHead makes a secondary pull again if its own newest state is missing from the facts f. An idle source announces
+// no head that would do that.
+func (w *Worker) noticeLostHead(f facts) {
+	last := w.s.lastState()
+	if _, stays := f.versions.Find(last); stays || last == 0 || !w.s.following() {
+		return
+	}
+	w.s.wantPull = true
+	w.mu.Lock()
+	w.view.clock.reset()
+	w.mu.Unlock()
+}
+
 // rollbackReport returns the error report for a secondary whose source was rolled back.
 func (w *Worker) rollbackReport() *tarnv1.ReplicaError {
 	way := fmt.Sprintf("To go on from them: `tarn promote %s --force --reason 'mistaken rollback'`", cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID))

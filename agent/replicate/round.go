@@ -201,6 +201,7 @@ func (w *Worker) refresh(ctx context.Context) error {
 		return err
 	}
 	w.noticeUnmount(f)
+	w.noticeLostHead(f)
 	w.s.foundMount = w.s.foundMount || !w.s.mounted()
 	w.s.f, w.stale, w.s.touched, w.key.seen, w.s.changedAt = f, false, false, time.Now(), time.Now()
 	if comparing {

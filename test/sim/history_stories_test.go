@@ -228,3 +228,14 @@ func TestRecoveryFromACopyThatAnotherToolHasSnapshotted(t *testing.T) {
 		5s recover a s2
 	`)
 }
+
+func TestIdleCopyIsRolledBackByHand(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		0s pause-writes a
+		5s roll-back s2 10s
+		370s wait
+	`)
+}

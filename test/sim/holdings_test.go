@@ -71,6 +71,9 @@ func (o *oracle) takeInventory() inventory {
 		for _, image := range m.host.pool.Load().Images() {
 			d := newDataset(m, image)
 			d.distant = m.host.offsite || o.history.localCopies[d.replica]
+			if d.active {
+				o.history.wereActive[d.replica] = true
+			}
 			for _, snap := range image.Snapshots {
 				key := holdingKey{d.place, snap.GUID}
 				h := o.history.holdings[key]

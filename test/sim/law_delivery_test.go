@@ -55,6 +55,9 @@ func (o *oracle) checkDelivery(d *delivery, s *tarnv1.Share, r *tarnv1.Replica, 
 	if len(received) == 0 || newest(received) == d.passed { // a dataset is away for a moment while a branch is put aside
 		return
 	}
+	if !newest(source).includes(newest(received)) { // it still follows a former owner
+		return
+	}
 	d.passed = newest(received)
 	maps.DeleteFunc(d.due, func(h *holding, _ bool) bool {
 		if d.passed.includes(h.version) && !has(received, h.version) && o.isWanted(h, r) {

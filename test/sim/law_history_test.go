@@ -21,8 +21,9 @@ type history struct {
 	inherited []*holding
 	// discarded has the versions that people have destroyed.
 	discarded []*version
-	// deliveries and localCopies are by replica.
+	// localCopies, wereActive and deliveries are by replica.
 	localCopies map[string]bool
+	wereActive  map[string]bool
 	deliveries  map[string]*delivery
 }
 
@@ -31,7 +32,7 @@ type usersSnapshot struct{ group, name string }
 func newHistory() history {
 	return history{
 		states: map[zfs.GUID]*state{}, policies: map[string][]*policy{}, usersSnapshots: map[zfs.GUID]usersSnapshot{},
-		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{},
+		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{}, wereActive: map[string]bool{},
 	}
 }
 

@@ -10,6 +10,9 @@ import (
 	"tarn/zfs"
 )
 
+// idleNoticeTime is how long a host may take to notice that an idle copy was changed by hand.
+const idleNoticeTime = 6 * time.Minute
+
 // checkInSync demands that a copy at home lacks no old write while a leader that has had time to look calls it in_sync.
 func (o *oracle) checkInSync() {
 	if len(o.w.quorum()) == 0 || time.Since(o.service.nodesChanged) < 2*longestLag || o.absent != nil {
@@ -30,7 +33,8 @@ func (o *oracle) checkInSync() {
 }
 
 func (o *oracle) checkLag(s *tarnv1.Share, r *tarnv1.Replica, missing []*version) {
-	rolledBack := slices.ContainsFunc(o.w.hosts, func(m *machine) bool { return time.Since(m.host.touched) < 2*longestLag })
+	rolledBack := slices.ContainsFunc(o.w.hosts, func(m *machine) bool { return time.Since(m.host.touched) < 2*longestLag }) ||
+		o.idle[s.GetName()] && time.Since(o.hostOf(r).host.touched) < idleNoticeTime
 	if len(missing) > 0 && time.Since(missing[0].at) > longestLag && !rolledBack {
 		o.w.broken(statementsAreTrue, "%s on %s is in_sync without the write of %s", s.GetName(), o.placeOf(r), o.clock(missing[0].at))
 	}
@@ -116,13 +120,13 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 	})
 }
 
-// canBeWithdrawn is false if a loss names a snapshot, or its former owner is gone, or has been active again.
+// canBeWithdrawn is false if a loss names a snapshot, or its former owner is gone, has never served, or has been active again.
 func (o *oracle) canBeWithdrawn(s *tarnv1.Share, l *tarnv1.Loss) bool {
 	_, stays := o.log.Replica(l.GetReplicaId())
 	servedAgain := func(e *tarnv1.LineageEntry) bool {
 		return e.GetOwnerReplicaId() == l.GetReplicaId() && e.GetEpoch() > l.GetReport().GetEpochTo()
 	}
-	return stays && len(l.GetReport().GetLostSnapshots()) == 0 && !slices.ContainsFunc(s.GetFencing().GetLineage(), servedAgain)
+	return stays && o.history.wereActive[l.GetReplicaId()] && len(l.GetReport().GetLostSnapshots()) == 0 && !slices.ContainsFunc(s.GetFencing().GetLineage(), servedAgain)
 }
 
 // checkFullCopies demands that no copy was put aside for lack of a common snapshot while the share went on from its files.
