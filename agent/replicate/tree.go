@@ -29,8 +29,10 @@ func (w *Worker) awaitTreeForExport(ctx context.Context) error {
 	if len(w.s.a.GetExports().GetRules()) == 0 || w.s.exposed() && !w.s.export.readOnly && !w.s.export.lapsed || min(time.Since(w.s.mountedAt), w.cfg.Team.sinceMount()) > exportPatience {
 		return nil
 	}
-	if w.s.inTree() && w.s.a.GetReverting() {
-		w.report() // the members below it are paused until the leader knows that its revert is done
+	// The members below it are paused until the leader knows that its revert is done, and those without a dataset wait for
+	// its first report.
+	if w.s.inTree() && (w.s.a.GetReverting() || w.last == nil) {
+		w.report()
 	}
 	return w.awaitMounts(ctx)
 }

@@ -239,3 +239,13 @@ func TestIdleCopyIsRolledBackByHand(t *testing.T) {
 		370s wait
 	`)
 }
+
+func TestSourceOfARecoveryIsUnmanaged(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true, FirstCopy: 5 * time.Second}, `
+		0s share a s1 dr manual
+		0s copy a box
+		40s off s1
+		1s recover a s2
+		0s unmanage-copy a box
+	`)
+}

@@ -25,6 +25,19 @@ type history struct {
 	localCopies map[string]bool
 	wereActive  map[string]bool
 	deliveries  map[string]*delivery
+	// lastDeleting has, by replica, when the log last said that it is being deleted.
+	lastDeleting map[string]time.Time
+}
+
+// removalTime is how long a host may go on with a removal that the leader has withdrawn. Other replicas still have to keep its states.
+const removalTime = 5 * time.Minute
+
+func (o *oracle) noteDeletions() {
+	for r := range o.log.Replicas() {
+		if r.GetStatus() == tarnv1.Status_STATUS_DELETING {
+			o.history.lastDeleting[r.GetId()] = time.Now()
+		}
+	}
 }
 
 type usersSnapshot struct{ group, name string }
@@ -32,7 +45,8 @@ type usersSnapshot struct{ group, name string }
 func newHistory() history {
 	return history{
 		states: map[zfs.GUID]*state{}, policies: map[string][]*policy{}, usersSnapshots: map[zfs.GUID]usersSnapshot{},
-		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{}, wereActive: map[string]bool{},
+		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{},
+		wereActive: map[string]bool{}, lastDeleting: map[string]time.Time{},
 	}
 }
 
@@ -122,6 +136,7 @@ func (o *oracle) updateInventory() (gone []*holding) {
 
 // checkHistory demands a reason for each state that a pool has lost.
 func (o *oracle) checkHistory() {
+	o.noteDeletions()
 	gone, ordered := o.updateInventory(), false
 	for _, h := range gone {
 		if o.isPurged(h.in) {
@@ -175,7 +190,7 @@ func (o *oracle) checkReason(h *holding) {
 	}) {
 		return
 	}
-	replica, stays := o.log.Replica(d.replica)
+	_, stays := o.log.Replica(d.replica)
 	switch deleted := o.isDue(d, deleteReplica, d.replica); {
 	case deleted && !d.aside:
 	case d.machine.host.offsite && (h.replaced.IsZero() || time.Since(h.replaced) < o.holdOf(d)-tick):
@@ -183,7 +198,7 @@ func (o *oracle) checkReason(h *holding) {
 	case d.aside:
 		o.w.broken(historyIsKept, "%s has destroyed %s in the divergent copy %s", d.place, o.describe(h.version), d.name)
 	case o.whyKept(h) == "":
-	case !d.distant && (!stays || replica.GetStatus() == tarnv1.Status_STATUS_DELETING):
+	case !d.distant && (!stays || time.Since(o.history.lastDeleting[d.replica]) < removalTime):
 		o.history.inherited = append(o.history.inherited, h)
 	case d.active && d.machine.host.wasFull && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
 	default:

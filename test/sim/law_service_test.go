@@ -229,6 +229,12 @@ func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool)
 	}
 }
 
+// disinherit notes that an operator deletes a host's copy. A new one there has nothing of the absent owner.
+func (s *service) disinherit(share *tarnv1.Share, m *machine) {
+	f := s.factsOf(share)
+	f.heirs = slices.DeleteFunc(f.heirs, func(heir *machine) bool { return heir == m })
+}
+
 // heirsOf returns the copies that were in sync when the owner of a share left, as far as the present leader can know that.
 // Without a third vote it cannot: the owner may have served on alone.
 func (s *service) heirsOf(shareID string) []*machine {

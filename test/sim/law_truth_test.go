@@ -120,7 +120,8 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 	})
 }
 
-// canBeWithdrawn is false if a loss names a snapshot, or its former owner is gone, has never served, or has been active again.
+// canBeWithdrawn is false if a loss names a snapshot, or its former owner has been active again, or lacks the dataset
+// that it has served.
 func (o *oracle) canBeWithdrawn(s *tarnv1.Share, l *tarnv1.Loss) bool {
 	_, stays := o.log.Replica(l.GetReplicaId())
 	servedAgain := func(e *tarnv1.LineageEntry) bool {

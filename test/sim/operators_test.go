@@ -89,6 +89,7 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 	for _, member := range w.oracle.membersOf(share) {
 		w.oracle.orders.give(deleteReplica, w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
 	}
+	w.oracle.service.disinherit(share, w.oracle.hostOf(r))
 	force := !w.oracle.hostOf(r).on() && !isSource
 	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: force})
 	return err

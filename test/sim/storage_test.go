@@ -153,8 +153,8 @@ func (e engine) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
 }
 
 func (e engine) Unmount(ctx context.Context, name string, force bool) error {
-	if e.troubles.slow.Load() {
-		delay(ctx, slowUnmountTime)
+	for begun := time.Now(); e.troubles.slow.Load() && time.Since(begun) < slowUnmountTime && ctx.Err() == nil; {
+		delay(ctx, tick)
 	}
 	return e.Host.Unmount(ctx, name, force)
 }

@@ -167,3 +167,18 @@ func TestMemberIsDestroyedDuringARevert(t *testing.T) {
 		2s zfs-destroy a/m/n
 	`)
 }
+
+// One of these moments is between the putting aside of a member and its clone.
+func TestPowerFailsWhileAMemberIsReverted(t *testing.T) {
+	for _, pause := range []string{"1090ms", "1140ms", "1190ms"} {
+		replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+			0s tree a s1 s2 manual
+			0s allow a 10.0.0.0/24
+			0s calm
+			20s revert a 15s
+			`+pause+` off s1
+			1s boot s1
+			80s wait
+		`)
+	}
+}

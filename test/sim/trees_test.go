@@ -120,10 +120,17 @@ func (w *world) serverOf(dataset string) *machine {
 	return nil
 }
 
-// checkTreesFollowed returns an error until tarn has had the time to notice a person's last change of a tree.
+// checkTreesFollowed returns an error until tarn has had the time to notice a person's last change of a tree, and
+// the orphans in it.
 func (w *world) checkTreesFollowed() error {
 	if time.Since(w.treeChanged) < longestLag {
 		return errors.New("a tree has just been changed")
+	}
+	isFresh := func(s *tarnv1.Share) bool {
+		return s.GetTree() != nil && time.Since(w.oracle.ledgerOf(s.GetId()).servedSince) < longestLag
+	}
+	if slices.ContainsFunc(w.oracle.shares(), isFresh) && slices.ContainsFunc(w.oracle.history.datasets, w.oracle.isOrphan) {
+		return errors.New("a tree that has just started may have an orphan")
 	}
 	return nil
 }
@@ -165,13 +172,14 @@ func (w *world) zfsDestroy(args []string) error {
 		}
 		for _, d := range doomed {
 			w.oracle.ledgerOf(d.Local("tarn:share")).destroyed = time.Now()
+			delete(w.oracle.history.wereActive, d.Local("tarn:replica"))
 		}
 		return nil
 	})
 }
 
 var orphanInTree = regexp.MustCompile("(?:belongs to the replica (\\S+) of another share|was on this host before the group moved here)" +
-	".*`zfs set tarn:exclude=on " + poolName + "/(\\S+)`")
+	".*`zfs set tarn:exclude=on (\\S+)`")
 
 // excludeOrphan follows the advice about a dataset that a promotion has left behind in a tree. By datasets.md that is a
 // problem until a person decides.
@@ -180,10 +188,12 @@ func (w *world) excludeOrphan(problem string) {
 	if found == nil {
 		return
 	}
-	if _, known := w.oracle.log.Replica(found[1]); !known {
-		_ = w.changeTree(found[2], func(ctx context.Context, pool *memzfs.Host) error { // the problem stays if it fails
-			return pool.Set(ctx, poolName+"/"+found[2], map[string]string{"tarn:exclude": "on"})
-		})
+	_, known := w.oracle.log.Replica(found[1])
+	for _, m := range w.oracle.mounts {
+		if !known && m.writable && strings.HasPrefix(found[2], m.dataset+"/") {
+			w.treeChanged = time.Now()
+			_ = m.machine.host.pool.Load().Set(byTool, found[2], map[string]string{"tarn:exclude": "on"}) // the problem stays if it fails
+		}
 	}
 }
 
