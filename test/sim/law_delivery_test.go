@@ -39,8 +39,8 @@ func (o *oracle) checkDelivery(d *delivery, s *tarnv1.Share, r *tarnv1.Replica, 
 	has := func(snapshots []*holding, v *version) bool {
 		return slices.ContainsFunc(snapshots, func(h *holding) bool { return h.version == v })
 	}
-	if epoch := s.GetFencing().GetEpoch(); d.epoch != epoch { // a new owner can send only what it has
-		d.epoch = epoch
+	if epoch := s.GetFencing().GetEpoch(); d.epoch != epoch { // a new owner has other states, and the last ones came from the former
+		d.epoch, d.passed = epoch, newest(o.history.statesOf(r))
 		clear(d.due)
 	}
 	for _, h := range slices.Backward(source) {
