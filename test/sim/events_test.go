@@ -254,7 +254,7 @@ func (c chooser) lostShare() []string {
 }
 
 func (c chooser) newClient() []string {
-	if share := c.anyShare(); share != nil {
+	if share := c.shareThat(func(s *tarnv1.Share) bool { return !isBackup(s) }); share != nil {
 		return append(share, fmt.Sprintf("10.%d.%d.0/24", c.r.IntN(256), c.r.IntN(256)))
 	}
 	return nil

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,6 +29,9 @@ func (o *oracle) checkDeliveries() {
 				continue
 			}
 			if o.history.deliveries[r.GetId()] == nil {
+				if o.history.wereActive[r.GetId()] && len(o.history.statesOf(r)) == 0 { // its branch is being put aside
+					continue
+				}
 				o.history.deliveries[r.GetId()] = &delivery{due: map[*holding]bool{}, passed: newest(o.history.statesOf(r))}
 			}
 			o.checkDelivery(o.history.deliveries[r.GetId()], s, r, source)
@@ -40,7 +44,7 @@ func (o *oracle) checkDelivery(d *delivery, s *tarnv1.Share, r *tarnv1.Replica, 
 		return slices.ContainsFunc(snapshots, func(h *holding) bool { return h.version == v })
 	}
 	if epoch := s.GetFencing().GetEpoch(); d.epoch != epoch { // a new owner has other states, and the last ones came from the former
-		d.epoch, d.passed = epoch, newest(o.history.statesOf(r))
+		d.epoch, d.passed = epoch, cmp.Or(newest(o.history.statesOf(r)), d.passed)
 		clear(d.due)
 	}
 	for _, h := range slices.Backward(source) {
