@@ -71,7 +71,8 @@ func adoptionRules(s *state) []rule {
 }
 
 func nameTaken(name string) adoption.Obstacle {
-	return adoption.Obstaclef("dataset %s exists, and is not this replica's: tarn does not touch it. Rename it, or make the replica anew with --into DATASET", name)
+	return adoption.Obstaclef("dataset %s exists, and is not this replica's: tarn does not touch it. "+
+		"Move it away with `zfs rename %s NEW-NAME`, or make the replica anew with --into DATASET", name, display.ShellWord(name))
 }
 
 // hasReceivedMarks reports whether the dataset under the replica's name was made from it by zfs send -R or -p.

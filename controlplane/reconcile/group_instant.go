@@ -65,7 +65,13 @@ func (r *round) keepsShape(group *shareFacts, root *tarnv1.Replica) bool {
 func (r *round) holdsNames(group *shareFacts, root *tarnv1.Replica) bool {
 	p := group.fencing.GetPreparing()
 	forced := p.GetConsent() != nil && !p.GetCancelled() && p.GetTargetReplicaId() == root.GetId()
-	return r.keepsShape(group, root) && (!forced || r.ownerSilent(group))
+	return r.keepsShape(group, root) && (!forced || r.ownerSilent(group) || !r.ownerHeardAfter(group, p.GetSince().AsTime()))
+}
+
+// ownerHeardAfter reports whether the owner's host has reported after a time. One that has just died is not silent yet.
+func (r *round) ownerHeardAfter(s *shareFacts, t time.Time) bool {
+	seen := r.obs.Hosts[s.replica(s.owner()).GetHostId()]
+	return seen != nil && seen.At.After(t)
 }
 
 // holdsDepartures reports whether the destroyed members of a group stay, because its copies need them for their instants.

@@ -19,6 +19,8 @@ type state struct {
 	// foreign is set if another tool has taken it, and madeOn is the pool, if that had the active replica.
 	foreign bool
 	madeOn  place
+	// prunedOnOwner is set once a person or a tool has destroyed it on an active replica, which then cannot send it.
+	prunedOnOwner bool
 }
 
 // place is a pool of a host.

@@ -74,6 +74,9 @@ func (o *oracle) checkDelivery(d *delivery, s *tarnv1.Share, r *tarnv1.Replica, 
 // isWanted reports whether the owner has to send a state to a copy. The manual lets a copy skip the states of a rule with all,
 // and those for which either pool has no room.
 func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
+	if h.prunedOnOwner {
+		return false
+	}
 	if snap, is := o.history.usersSnapshots[h.guid]; is && !(o.history.keptStates[h.guid] && r.GetOffsite() != nil) {
 		return !o.orders.has(deleteSnapshot, snap)
 	}

@@ -25,7 +25,7 @@ type history struct {
 	localCopies map[string]bool
 	wereActive  map[string]bool
 	deliveries  map[string]*delivery
-	// lastDeleting has, by replica, when the log last said that it is being deleted.
+	// lastDeleting has, by replica, when the log last said that it is being deleted or drained.
 	lastDeleting map[string]time.Time
 }
 
@@ -34,7 +34,9 @@ const removalTime = 5 * time.Minute
 
 func (o *oracle) noteDeletions() {
 	for r := range o.log.Replicas() {
-		if r.GetStatus() == tarnv1.Status_STATUS_DELETING {
+		host, _ := o.log.Host(r.GetHostId()) // a drain may decide and withdraw a removal between two looks
+		drained := host.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
+		if r.GetStatus() == tarnv1.Status_STATUS_DELETING || drained {
 			o.history.lastDeleting[r.GetId()] = time.Now()
 		}
 	}
@@ -164,6 +166,7 @@ func (o *oracle) byHand(command func() error) error {
 		for _, d := range o.history.deliveries {
 			delete(d.due, h)
 		}
+		h.prunedOnOwner = h.prunedOnOwner || h.in.active
 		if snap, is := o.history.usersSnapshots[h.guid]; is && h.in.active {
 			o.orders.give(deleteSnapshot, snap)
 		}

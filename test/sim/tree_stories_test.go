@@ -182,3 +182,16 @@ func TestPowerFailsWhileAMemberIsReverted(t *testing.T) {
 		`)
 	}
 }
+
+func TestForcedPromotionJustAfterTheOwnerHasDied(t *testing.T) {
+	replay(t, 2, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s one-instant a
+		0s calm
+		0s tear s2
+		7s zfs-rename a/m a/n
+		20s off s1
+		1s force a s2
+		20s wait
+	`)
+}
