@@ -12,18 +12,22 @@ import (
 )
 
 // withSoundCursors destroys the doubtful cursors of a batch's datasets, which a new snapshot would make look sound. It
-// leaves a dataset out of the batch if that fails.
+// leaves a dataset out of the batch if that fails, or if the check of its last snapshot is still open.
 func (c *Cadence) withSoundCursors(ctx context.Context, batch []pending) []pending {
 	return slices.DeleteFunc(batch, func(p pending) bool {
-		err := c.dropDoubtfulCursors(ctx, p.e, p.e.Catalog.Versions())
-		if err != nil {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			p.e.recordResult(err, time.Now())
-			p.e.Notify()
-		}
-		return err != nil
+		return p.e.unchecked != "" || c.noteFailure(p.e, c.dropDoubtfulCursors(ctx, p.e, p.e.Catalog.Versions())) != nil
 	})
+}
+
+// noteFailure records an error, which may be nil, as the reason why an entry gets no snapshot, and returns it.
+func (c *Cadence) noteFailure(e *entry, err error) error {
+	if err != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		e.recordResult(err, time.Now())
+		e.Notify()
+	}
+	return err
 }
 
 func (c *Cadence) dropDoubtfulCursors(ctx context.Context, e *entry, versions zfs.History) error {
@@ -50,13 +54,35 @@ func formerHeads(batch []pending) (names []string) {
 	return names
 }
 
-// recheckCursors follows a batch just before which another tool has destroyed a head.
-func (c *Cadence) recheckCursors(ctx context.Context, batch []pending, entries []*entry) error {
-	var err error
+// markUnchecked follows a batch that was taken, and of whose former heads one is gone or could not be read.
+func markUnchecked(batch []pending) {
 	for _, p := range batch {
-		versions, unlisted := c.cfg.Engine.Versions(ctx, p.e.Dataset)
-		before := slices.DeleteFunc(versions, func(v zfs.Version) bool { return v.Name == p.name })
-		err = errors.Join(err, zfs.Ignore(unlisted, zfs.ErrNotExist), c.dropDoubtfulCursors(ctx, p.e, before))
+		if p.e.InPlace {
+			p.e.unchecked = p.name
+		}
 	}
-	return errors.Join(err, c.list(ctx, entries))
+}
+
+// recheckCursors checks the entries whose newest snapshot may have followed the destruction of a head by another tool.
+// Each round repeats a check that has failed.
+func (c *Cadence) recheckCursors(ctx context.Context, entries []*entry) (err error) {
+	for _, e := range entries {
+		if e.unchecked != "" {
+			err = errors.Join(err, c.noteFailure(e, c.recheck(ctx, e)))
+		}
+	}
+	return err
+}
+
+func (c *Cadence) recheck(ctx context.Context, e *entry) error {
+	versions, err := c.cfg.Engine.Versions(ctx, e.Dataset)
+	if err = zfs.Ignore(err, zfs.ErrNotExist); err != nil {
+		return fmt.Errorf("look for the bookmarks of a replaced history: %w", err)
+	}
+	before := slices.DeleteFunc(versions, func(v zfs.Version) bool { return v.Name == e.unchecked })
+	if err := c.dropDoubtfulCursors(ctx, e, before); err != nil {
+		return err
+	}
+	e.unchecked = ""
+	return nil
 }

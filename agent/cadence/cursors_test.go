@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,10 +17,11 @@ import (
 // A copy has a cursor on a snapshot, which then goes.
 func TestCursorsOfAReplacedHistoryGo(t *testing.T) {
 	for name, c := range map[string]struct {
-		ownAfter, foreignAfter, inRound, stays bool
+		ownAfter, foreignAfter, inRound, failsOnce, stays bool
 	}{
 		"receive -F":                {foreignAfter: true},
 		"receive -F during a round": {foreignAfter: true, inRound: true},
+		"and its check fails":       {foreignAfter: true, inRound: true, failsOnce: true},
 		"destroyed by hand":         {stays: true},
 		"pruned beside sanoid":      {ownAfter: true, foreignAfter: true, stays: true},
 	} {
@@ -48,11 +50,13 @@ func TestCursorsOfAReplacedHistoryGo(t *testing.T) {
 					err = errors.Join(err, fs.DestroySnapshots(ctx, dataset, seen.Head.Name))
 				}
 				if c.inRound {
-					cadence.cfg.Engine = beforeSnapshot{fs, otherTool}
+					cadence.cfg.Engine = &beforeSnapshot{fs, sync.OnceFunc(otherTool), c.failsOnce}
 				} else {
 					otherTool()
 				}
-				round()
+				if round(); c.failsOnce {
+					round()
+				}
 				versions, unlisted := fs.Versions(ctx, dataset)
 				stays := slices.ContainsFunc(versions, func(v zfs.Version) bool { return v.Name == cursor })
 				if err = errors.Join(err, unlisted); err != nil || stays != c.stays || !naming.IsReplication(zfs.History(versions).Newest().Name) {
@@ -66,9 +70,19 @@ func TestCursorsOfAReplacedHistoryGo(t *testing.T) {
 type beforeSnapshot struct {
 	Engine
 	do func()
+	// busy fails the next removal of a bookmark.
+	busy bool
 }
 
-func (e beforeSnapshot) Snapshot(ctx context.Context, names ...string) error {
+func (e *beforeSnapshot) DestroyBookmark(ctx context.Context, name string) error {
+	if e.busy {
+		e.busy = false
+		return zfs.ErrBusy
+	}
+	return e.Engine.DestroyBookmark(ctx, name)
+}
+
+func (e *beforeSnapshot) Snapshot(ctx context.Context, names ...string) error {
 	e.do()
 	return e.Engine.Snapshot(ctx, names...)
 }

@@ -50,13 +50,14 @@ func (c *Cadence) round(ctx context.Context) error {
 		return err
 	}
 	c.recordChangeTimes(unsure, there, begun)
+	unchecked := c.recheckCursors(ctx, due)
 	batch := wholeSet(c.withSoundCursors(ctx, c.selectSnapshots(due, there, begun, exact, flushed)), due)
 	batch, err = c.takeInstants(ctx, batch)
 	if len(batch) > 0 {
 		err = errors.Join(err, c.take(ctx, batch))
 	}
 	c.publish(due)
-	return err
+	return errors.Join(unchecked, err)
 }
 
 // flush calls Config.Flush if a volume is due, and reports whether no write to one is left in a buffer.

@@ -137,13 +137,14 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 	asked := catalog.Now()
 	found, err := c.cfg.Engine.Named(ctx, append(names, formerHeads(batch)...)...)
 	if err != nil {
+		markUnchecked(batch)
 		return fmt.Errorf("read back snapshots: %w", err)
 	}
-	var gone []*entry
-	replaced := slices.ContainsFunc(found[len(batch):], func(v zfs.Version) bool { return v.GUID == 0 })
-	if replaced {
-		return c.recheckCursors(ctx, batch, entries)
+	if slices.ContainsFunc(found[len(batch):], func(v zfs.Version) bool { return v.GUID == 0 }) {
+		markUnchecked(batch)
+		return errors.Join(c.recheckCursors(ctx, entries), c.list(ctx, entries))
 	}
+	var gone []*entry
 	for i, v := range found[:len(batch)] {
 		if v.GUID == 0 {
 			gone = append(gone, entries[i])

@@ -18,6 +18,9 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 		return err
 	}
 	s := &w.s
+	if err := w.dropDoubtfulCursors(ctx); err != nil {
+		return err
+	}
 	name := w.l.dataset() + "@" + w.unusedSnapshotName(naming.Final(s.a.GetEpoch(), time.Now()))
 	s.froze, s.previous = s.f.ds.Written, s.f.versions.Newest().GUID
 	if err := w.cfg.Team.snapshot(ctx, w, name); err != nil {
@@ -30,6 +33,21 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	}
 	s.f.versions, s.f.ds.Written = w.catalog.Versions(), 0
 	return nil
+}
+
+// dropDoubtfulCursors destroys the cursors that the final snapshot would make look sound, as the cadence does for its own.
+func (w *Worker) dropDoubtfulCursors(ctx context.Context) error {
+	doubtful := naming.DoubtfulCursors(w.s.f.versions)
+	if len(doubtful) == 0 {
+		return nil
+	}
+	w.log.Warn("another tool may have replaced the dataset's history: its copies go on from an earlier snapshot", "dataset", w.l.dataset())
+	for _, v := range doubtful {
+		if err := zfs.Ignore(w.cfg.Engine.DestroyBookmark(ctx, v.FullName()), zfs.ErrNotExist); err != nil {
+			return fmt.Errorf("remove the bookmark of a replaced history: %w", err)
+		}
+	}
+	return w.listVersions(ctx)
 }
 
 // readLog makes ZFS replay the intent log, by mounting and unmounting the dataset. After a crash,

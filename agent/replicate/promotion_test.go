@@ -3,8 +3,11 @@ package replicate
 import (
 	"context"
 	"maps"
+	"slices"
 	"testing"
 
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -63,5 +66,27 @@ func TestWritableIsReportedOnlyOfAWritableMount(t *testing.T) {
 	c.activate(b, a, 2, c.demote(a, b, 1))
 	if d, err := b.fs.Dataset(t.Context(), b.dataset()); err != nil || d.ReadOnly {
 		t.Errorf("it is reported as writable, and is read-only: %v", err)
+	}
+}
+
+// zfs receive -F destroys the owner's newest snapshot and leaves its bookmark, just before a promotion.
+func TestFinalSnapshotHidesNoDoubtfulCursor(t *testing.T) {
+	c, a, b := pairInPlace(t, inMemory)
+	a.write("replaced\n")
+	c.until("in sync", inSync(a, b))
+	b.kill()
+	a.kill()
+	all := a.snapshots(a.dataset())
+	head := all[len(all)-1]
+	c.must(a.mem.Bookmark(t.Context(), head.FullName(), a.dataset()+"#"+naming.Cursor(head.GUID, "another-copy")))
+	c.must(a.mem.Snapshot(t.Context(), a.dataset()+"@received"))
+	c.must(a.mem.DestroySnapshots(t.Context(), a.dataset(), head.Name))
+	a.want = a.assignment(tarnv1.Role_ROLE_FENCED, 1)
+	a.want.OpId, a.want.Peers = "op", a.peers()
+	a.start()
+	c.until("demoted", func() bool { return a.report().GetDemoteAck() != nil })
+	versions, err := a.mem.Versions(t.Context(), a.dataset())
+	if err != nil || slices.ContainsFunc(versions, func(v zfs.Version) bool { return v.GUID == head.GUID }) {
+		t.Errorf("a bookmark of the replaced history is left among %v, %v", versions, err)
 	}
 }
