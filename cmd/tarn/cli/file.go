@@ -259,12 +259,12 @@ func skipped(a *app, done past.Result) error {
 
 // withStates calls do with the states of a path, and shows progress until do ends that or returns.
 func (a *app) withStates(ctx context.Context, path string, do func(t *past.Tree, endProgress func()) error) error {
-	homes := local.ReadHomes(ctx)
+	homes, unread := local.ReadHomes(ctx)
 	t, err := past.Open(ctx, path, homes.ByDataset())
 	if err != nil {
-		return past.Explain(err)
+		return cmp.Or(local.CheckKnown(unread, []string{path}), past.Explain(err))
 	}
-	if err := homes.CheckUnique(t.CopyDirs()); err != nil {
+	if err := cmp.Or(local.CheckKnown(unread, t.CopyDirs()), homes.CheckUnique(t.CopyDirs())); err != nil {
 		return cmp.Or(err, t.Close())
 	}
 	endProgress := a.showWork(t)

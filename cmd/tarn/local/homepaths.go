@@ -14,13 +14,26 @@ import (
 type Homes map[string][]offsite.Copy
 
 // ReadHomes reads the copies of this machine. It finds none without root, or if this is no off-site host.
-func ReadHomes(ctx context.Context) Homes {
-	var all []offsite.Copy
-	_ = onBox(func(b box) (err error) { // without them each copy still has its own mountpoint
-		all, _, err = b.Copies(ctx)
+func ReadHomes(ctx context.Context) (h Homes, err error) {
+	if d, _ := readDaemons(); needRoot() != nil || d.agent == nil || !d.agent.Offsite.Enabled {
+		return nil, nil
+	}
+	err = onBox(func(b box) error {
+		all, _, err := b.Copies(ctx)
+		h = homesOf(all)
 		return err
 	})
-	return homesOf(all)
+	return h, err
+}
+
+// CheckKnown fails if ReadHomes has failed with unread, and the states of a path come from copies. A copy has a mountpoint
+// of its own, but that may be the path of another share at home.
+func CheckKnown(unread error, copyDirs []string) error {
+	if unread == nil || len(copyDirs) == 0 {
+		return nil
+	}
+	return command.Fail(command.ExitFailure, "cannot tell which share has the path %s: %w", command.FileWord(copyDirs[0]), unread).
+		Next("repeat the command when `tarn offsite list` works")
 }
 
 func homesOf(all []offsite.Copy) Homes {

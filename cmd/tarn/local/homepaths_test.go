@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"maps"
 	"strings"
 	"testing"
@@ -47,5 +48,14 @@ func TestFormerMemberKeepsItsPathUntilAnotherTakesIt(t *testing.T) {
 	got := homesOf([]offsite.Copy{former(copyAt("t", "x", "/t/x")), former(copyAt("t", "y", "/t/y")), copyAt("t", "renamed", "/t/y")}).ByDataset()
 	if want := map[string]string{"box/x": "/t/x", "box/renamed": "/t/y"}; !maps.Equal(got, want) {
 		t.Errorf("the paths are %v, want %v", got, want)
+	}
+}
+
+func TestFailedListingRefusesOnlyThePathsOfCopies(t *testing.T) {
+	if err := CheckKnown(zfs.ErrHung, []string{"/srv"}); err == nil || !strings.Contains(err.Error(), "which share has the path /srv") {
+		t.Errorf("the path of a copy gets %v", err)
+	}
+	if err := cmp.Or(CheckKnown(zfs.ErrHung, nil), CheckKnown(nil, []string{"/srv"})); err != nil {
+		t.Error(err)
 	}
 }
