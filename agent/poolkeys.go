@@ -17,6 +17,8 @@ type poolKeys struct {
 type poolKey struct {
 	// encrypts means that the base is encrypted, and promotable that shares with tarn:pool_encryption fit.
 	encrypts, promotable bool
+	// unsafe means that this version of ZFS can damage a dataset that it sends decrypted.
+	unsafe bool
 }
 
 // look reads the base of a pool.
@@ -26,7 +28,7 @@ func (k *poolKeys) look(ctx context.Context, storage conf.Storage, able zfs.Capa
 	}
 	d, err := storage.Dataset(ctx, base)
 	if err == nil {
-		k.byPool.Store(pool, poolKey{encrypts: d.Encrypted, promotable: d.InheritsPoolKey() && able.DecryptingSends})
+		k.byPool.Store(pool, poolKey{encrypts: d.Encrypted, promotable: d.InheritsPoolKey() && able.DecryptingSends, unsafe: !able.DecryptingSends})
 	}
 	return err
 }
@@ -46,6 +48,9 @@ func (k poolKey) addTo(capabilities map[string]string) map[string]string {
 		capabilities = map[string]string{}
 	}
 	capabilities[extraspec.EncryptsCapability] = "true"
+	if k.unsafe {
+		capabilities[extraspec.UnsafeSendsCapability] = "true"
+	}
 	if k.promotable {
 		capabilities[extraspec.PoolEncryptionKey] = "true"
 	}

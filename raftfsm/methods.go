@@ -60,6 +60,7 @@ func notWritable(feature, way string) reach {
 var methods = map[Method]kinds{
 	"CreateShare":               {it, all, it, it, notServed}, // from a snapshot
 	"CreateShare from_share_id": {it, all, it, noHistory, it},
+	"PreviewShareEncryption":    {it, it, it, it, it},
 	"ManageShare":               {it, all, it, noManage, it},
 	"GetShare":                  {it, all, it, it, it},
 	"ListShares":                {it, all, it, it, it},
@@ -87,6 +88,7 @@ var methods = map[Method]kinds{
 
 	"CreateReplica":              {it, all, whole("replica create GROUP"), it, it},
 	"CreateReplica from_dataset": {it, all, whole("replica create GROUP"), noManage, it},
+	"PreviewReplicaEncryption":   {it, it, it, it, it},
 	"ManageReplicaPreview":       {it, it, whole("replica create GROUP"), noManage, it},
 	"GetReplica":                 {it, all, it, it, it},
 	"ListReplicas":               {it, all, it, it, it},

@@ -117,6 +117,11 @@ func (tx *txn) becomeAvailable(s *tarnv1.Share, next *tarnv1.Replica) {
 	}
 }
 
+// usesUnencrypted reports whether a command needs Version14 for Replica.unencrypted.
+func usesUnencrypted(cmd *raftv1.Command) bool {
+	return slices.ContainsFunc(cmd.GetTransitions().GetReplicas(), func(t *raftv1.ReplicaTransition) bool { return t.Unencrypted != nil })
+}
+
 func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	if t.AppliedAccessRevision != nil {
 		next.AppliedAccessRevision = t.GetAppliedAccessRevision()
@@ -133,6 +138,9 @@ func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	}
 	if t.GetSyncedAt() != nil && MayBeAway(next) {
 		next.Offsite.SyncedAt = t.GetSyncedAt()
+	}
+	if t.Unencrypted != nil {
+		next.Unencrypted = t.GetUnencrypted()
 	}
 	if t.HeadGuid != nil {
 		next.HeadGuid, next.HeadCreatedAt = t.GetHeadGuid(), t.GetHeadCreatedAt()

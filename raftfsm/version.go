@@ -76,7 +76,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesAccessSpecs(cmd) || usesCleanStop(cmd) {
+	if usesAccessSpecs(cmd) || usesCleanStop(cmd) || usesUnencrypted(cmd) {
 		return Version14
 	}
 	if cmd.GetRemoveHost().GetAttested() || cmd.GetCommitSeal().GetAhead() ||

@@ -35,7 +35,7 @@ func (s *state) kind() place.Kind {
 func (s *state) isSource() bool { return s.kind() == place.Source }
 
 // needsKey reports whether the replica cannot do its work without the dataset's key.
-func (s *state) needsKey() bool { return s.a.GetEncrypted() && s.kind() == "" }
+func (s *state) needsKey() bool { return s.ownsKey() && s.kind() == "" }
 
 // sourceChecks is the state of the checks of a backup's source.
 type sourceChecks struct {

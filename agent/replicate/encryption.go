@@ -19,7 +19,7 @@ var (
 	errNoKeys       = errors.New("the share is encrypted and this host has no key directory: set encryption.key_dir in its agent.toml")
 	errKeyedClone   = errors.New("a share of an encrypted type cannot be made from a snapshot: a clone has no key of its own")
 	errNotEncrypted = errors.New("the dataset is not encrypted, though the share's type says so: its data would lie open. Move it away, and restore or promote an encrypted replica")
-	errInherited    = errors.New("the dataset inherits its encryption key: streams that come back would damage it. Give it a key of its own (zfs change-key), or move it away")
+	errInherited    = errors.New("the dataset inherits its encryption key: streams that come back would damage it")
 	errEncrypted    = errors.New("the dataset has an encryption key of its own, and the share's type does not say tarn:encryption=on: its streams would lay the data open")
 )
 
@@ -59,6 +59,44 @@ func (s *state) checkEncryption() error {
 	return errNotEncrypted
 }
 
+// rekeyed reports whether zfs change-key has given the owner's dataset a key of its own, or has taken that away. Its files
+// are as safe as before, so it is served. A clone inherits its key until a revert has promoted it, and does not count.
+func (s *state) rekeyed() bool {
+	role := s.a.GetRole()
+	if role != tarnv1.Role_ROLE_ACTIVE && role != tarnv1.Role_ROLE_FENCED || s.f.moved != nil {
+		return false
+	}
+	err := s.checkEncryption()
+	return (errors.Is(err, errEncrypted) || errors.Is(err, errInherited)) && s.kind() == ""
+}
+
+// ownsKey reports whether the dataset is, or will be, an encryption root.
+func (s *state) ownsKey() bool { return s.a.GetEncrypted() != s.rekeyed() }
+
+// streamsStopped reports whether the owner sends nothing, because its streams would take the data out of their new key.
+func (s *state) streamsStopped() bool { return s.rekeyed() && s.ownsKey() }
+
+// withKeyRemedy adds to an error of checkEncryption the command that undoes the change of the key.
+func (w *Worker) withKeyRemedy(err error) string {
+	name := display.ShellWord(w.l.dataset())
+	switch {
+	case errors.Is(err, errEncrypted):
+		return fmt.Sprintf("%v. Nothing is copied until you run `zfs change-key -l -i %s` on its host", err, name)
+	case !errors.Is(err, errInherited):
+		return err.Error()
+	case w.cfg.Keys != nil && w.cfg.Keys.Check(w.cfg.ShareID) == nil:
+		location := display.ShellWord("keylocation=file://" + w.cfg.Keys.Path(w.cfg.ShareID))
+		return fmt.Sprintf("%v. Give it its key back on its host: `zfs change-key -l -o keyformat=raw -o %s %s`", err, location, name)
+	}
+	return fmt.Sprintf("%v. Give it a key of its own on its host: `zfs change-key -l -o keyformat=passphrase %s`", err, name)
+}
+
+// rekeyedReport returns the error report for an owner that is served with another kind of key than its share's.
+func (w *Worker) rekeyedReport() *tarnv1.ReplicaError {
+	message := w.withKeyRemedy(w.s.checkEncryption())
+	return &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, Message: message, Retrying: true}
+}
+
 // loadKeyRules returns the rules that load the key of an active replica. They are barriers, because no
 // later rule can succeed without the key.
 func loadKeyRules(s *state) []rule {
@@ -68,10 +106,11 @@ func loadKeyRules(s *state) []rule {
 	}
 }
 
-// encryptionRule returns the rule that refuses a dataset whose encryption does not match the share's type.
+// encryptionRule returns the rule that refuses a dataset whose encryption does not match the share's type, unless it
+// is rekeyed.
 func encryptionRule(s *state) rule {
 	err := s.checkEncryption()
-	return must(err != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, err))
+	return must(err != nil && !s.rekeyed(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, err))
 }
 
 // prepareEncryption creates the key file of an encrypted share and returns the properties for creating its
@@ -142,7 +181,7 @@ func (w *Worker) loadKey(ctx context.Context) error {
 // present key, or say that it is missing.
 func (w *Worker) mount(ctx context.Context) error {
 	err := w.home().Mount(ctx, w.l.dataset())
-	if !w.s.a.GetEncrypted() || !zfs.RefusesKey(err) {
+	if !w.s.ownsKey() || !zfs.RefusesKey(err) {
 		return err
 	}
 	if err := w.cfg.Engine.UnloadKey(ctx, w.l.dataset()); err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/retention"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -288,4 +289,58 @@ func TestEncryptedSharesOnZFS(t *testing.T) {
 			t.Run(name, func(t *testing.T) { test(t, onSealedPools) })
 		}
 	})
+}
+
+// zfs change-key on a dataset that has inherited its key makes it an encryption root, while its share's type stays plain.
+func TestNewKeyOfItsOwnStopsOnlyTheStreams(t *testing.T) {
+	c, a, b := safe(t)
+	c.until("follows", same(a, b))
+	a.kill()
+	a.mem.UnloadKeys()
+	a.want.Encrypted = false
+	a.start()
+	c.until("served after a boot", func() bool { return a.report().GetWritable() })
+	if r := a.report(); !r.GetStreamsStopped() || !r.GetError().GetRetrying() ||
+		!strings.Contains(r.GetError().GetMessage(), "`zfs change-key -l -i "+a.dataset()+"`") {
+		t.Errorf("the owner reports %v", r)
+	}
+	a.write(marker)
+	c.until("the copy is refused", func() bool { return strings.Contains(b.report().GetError().GetMessage(), "key of its own") })
+	a.assign(a.active(1))
+	c.until("follows again", func() bool { return same(a, b)() && a.report().GetError() == nil })
+}
+
+func TestOwnerThatHasLostItsOwnKeyIsServed(t *testing.T) {
+	w := &Worker{l: layout{place: "tank/safe"}}
+	w.s.a = &tarnv1.Assignment{Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: true}
+	w.s.f.ds = &zfs.Dataset{Name: "tank/safe", Encrypted: true, EncryptionRoot: "tank"}
+	if encryptionRule(&w.s).when || w.s.streamsStopped() || w.keyTrouble() != lockedPool("tank") {
+		t.Errorf("it is refused, sends nothing, or waits for another key than the pool's: %v", w.keyTrouble())
+	}
+	if message := w.problem().GetMessage(); !strings.Contains(message, "`zfs change-key -l -o keyformat=passphrase tank/safe`") {
+		t.Errorf("it reports %q", message)
+	}
+	if w.s.a.Role = tarnv1.Role_ROLE_SECONDARY; !encryptionRule(&w.s).when {
+		t.Error("a copy with an inherited key receives raw streams")
+	}
+}
+
+// belowEncrypted is a storage on which only tank/locked is encrypted.
+type belowEncrypted struct{ Engine }
+
+func (belowEncrypted) Dataset(_ context.Context, name string) (zfs.Dataset, error) {
+	return zfs.Dataset{Name: name, Encrypted: name == "tank/locked"}, nil
+}
+
+func TestPromotedCopyBelowAnEncryptedDatasetIsReported(t *testing.T) {
+	for want, received := range map[tarnv1.ReplicaEncryption]retention.Periods{
+		tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED: {{From: 1, To: 9}},
+		tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF:                 nil,
+	} {
+		w := &Worker{l: layout{place: "tank/locked/docs"}, cfg: Config{Engine: belowEncrypted{}, Can: zfs.StreamFlags{Raw: true}}}
+		w.s = state{l: w.l, a: &tarnv1.Assignment{Role: tarnv1.Role_ROLE_ACTIVE}, f: facts{ds: &zfs.Dataset{}, received: received}}
+		if w.lookAbove(t.Context()); w.encryption() != want {
+			t.Errorf("an owner that has received in %v reports %v", received, w.encryption())
+		}
+	}
 }

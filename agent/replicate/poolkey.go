@@ -28,7 +28,7 @@ func (root lockedPool) Error() string {
 
 func (s *state) inheritsKey() bool {
 	d := s.f.ds
-	return d != nil && d.Encrypted && d.EncryptionRoot != d.Name && !s.a.GetEncrypted()
+	return d != nil && d.Encrypted && d.EncryptionRoot != d.Name && !s.ownsKey()
 }
 
 func (s *state) poolLocked() bool { return s.inheritsKey() && s.locked() }
@@ -61,9 +61,16 @@ func poolKeyRule(s *state) rule {
 	return must(s.f.poolErr != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, s.f.poolErr))
 }
 
-// lookAbove notes, once, whether an unencrypted copy lies below an encrypted dataset.
+// mustLookAbove reports whether the dataset is or was an unencrypted copy, and may lie below an encrypted dataset. One that
+// has never received anything is as its user has made it.
+func (w *Worker) mustLookAbove() bool {
+	received := w.s.following() || len(w.s.f.received) > 0
+	return !w.key.lookedAbove && received && w.s.inPlace() && !w.s.f.ds.Encrypted && w.cfg.Can.Raw
+}
+
+// lookAbove notes, once, whether such a dataset lies below an encrypted one.
 func (w *Worker) lookAbove(ctx context.Context) {
-	if w.key.lookedAbove || !w.s.following() || !w.s.inPlace() || w.s.f.ds.Encrypted || !w.cfg.Can.Raw {
+	if !w.mustLookAbove() {
 		return
 	}
 	above, err := adoption.EncryptedAbove(ctx, w.cfg.Engine, w.top())
@@ -77,6 +84,8 @@ func (w *Worker) encryption() tarnv1.ReplicaEncryption {
 		return tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED
 	case w.s.f.ds.Encrypted:
 		return tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_RAW
+	case w.mustLookAbove():
+		return tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED
 	case w.key.belowEncrypted:
 		return tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED
 	}

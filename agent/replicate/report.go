@@ -116,7 +116,7 @@ func (s *state) completeUntil(v zfs.Version) time.Time {
 
 // describeKey adds to the report whether this host has the key to serve an encrypted share.
 func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
-	if r.Encryption = w.encryption(); w.s.poolLocked() {
+	if r.Encryption, r.StreamsStopped = w.encryption(), w.s.streamsStopped(); w.s.poolLocked() {
 		r.KeyState = tarnv1.KeyState_KEY_STATE_MISSING
 	}
 	if !w.s.needsKey() {
@@ -254,6 +254,9 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	if w.refusal != nil {
 		return w.refusalReport()
 	}
+	if w.s.rekeyed() {
+		return w.rekeyedReport()
+	}
 	if !w.s.aheadSince.IsZero() {
 		return w.rollbackReport()
 	}
@@ -304,7 +307,10 @@ func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	if waits && time.Since(r.since) < quietFor {
 		return nil
 	}
-	return &tarnv1.ReplicaError{Code: w.code, Message: r.err.Error(), Since: timestamppb.New(r.since), Retrying: waits || mendable, ReceivedMarks: w.s.hasReceivedMarks()}
+	return &tarnv1.ReplicaError{
+		Code: w.code, Message: w.withKeyRemedy(r.err), Since: timestamppb.New(r.since), Retrying: waits || mendable,
+		ReceivedMarks: w.s.hasReceivedMarks(),
+	}
 }
 
 // damageReport returns the error report for a dataset with data that its pool cannot read.

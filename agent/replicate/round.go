@@ -219,16 +219,17 @@ func (w *Worker) refresh(ctx context.Context) error {
 	return nil
 }
 
-// keyDue reports whether it is time to check if the key was loaded or unloaded by hand.
+// keyDue reports whether it is time to check if the key was loaded, unloaded or changed by hand.
 func (w *Worker) keyDue(now time.Time) bool {
 	every := keyCheck
 	if w.s.locked() && w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 		every = keyEvery / 2 // each wake-up after keyEvery counts
 	}
-	if w.s.inheritsKey() {
-		return w.s.locked() && !w.s.pulling && now.Sub(w.key.seen) > min(every, poolKeyEvery)
+	if w.s.poolLocked() {
+		every = min(every, poolKeyEvery)
 	}
-	return w.s.needsKey() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.key.seen) > every
+	watched := w.s.needsKey() || w.s.poolLocked() || w.s.inheritsKey() && !w.s.following()
+	return watched && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.key.seen) > every
 }
 
 // lookForKey sets state.keyErr to the reason why a locked dataset's key cannot be loaded, or to nil.

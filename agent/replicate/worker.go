@@ -208,6 +208,12 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}
+	if w.view.report == nil && w.cfg.PoolEncrypts && !g.Raw {
+		return stream.Grant{}, fmt.Errorf("replica %s has not looked at its key yet: %w", w.cfg.ReplicaID, stream.ErrDenied)
+	}
+	if w.view.report.GetStreamsStopped() {
+		g.Refusal = fmt.Errorf("%w: its dataset has got an encryption key of its own", zfs.ErrStreamRefused)
+	}
 	if said := w.view.report; revertTarget(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
 		g.Epoch-- // the revert is not complete, so the data is still that of the previous epoch
 	}

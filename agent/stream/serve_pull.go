@@ -28,7 +28,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	_ = json.Unmarshal([]byte(r.Header.Get(headerUnfit)), &req.unfit) // without a valid offer nothing is skipped
 	_ = json.Unmarshal([]byte(r.Header.Get(headerUntil)), &req.until) // and all is sent
 	g, err := s.grant(r, req)
-	if err != nil {
+	if err = cmp.Or(err, g.Refusal); err != nil {
 		s.fail(w, err)
 		return
 	}

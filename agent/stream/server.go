@@ -52,6 +52,8 @@ type Grant struct {
 	Raw bool
 	// Confidential keeps the stream inside TLS, also on a trusted network. So does Raw.
 	Confidential bool
+	// Refusal, if set, is the answer to each pull.
+	Refusal error
 	// Flags are the zfs.StreamFlags with which the source received its own data, or empty if it never
 	// received any.
 	Flags string

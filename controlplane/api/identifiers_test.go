@@ -44,6 +44,8 @@ func mayBeEmpty() map[string]string {
 		"PromoteReplica.op_id": minted, "CheckPromotion.op_id": minted, "ReadBackup.id": minted, "Rebalance.host_id": "it has to be",
 
 		"CreateShare.snapshot_id": "an empty share", "CreateShare.from_share_id": "an empty share",
+		"PreviewShareEncryption.snapshot_id": "an empty share", "PreviewShareEncryption.from_share_id": "an empty share",
+		"PreviewShareEncryption.id": minted, "PreviewReplicaEncryption.id": minted,
 		"CreateUser.project_id": "an operator", "TestPolicy.project_id": "in no project", "CreateJoinToken.project_id": "a machine", "CreateJoinToken.node_id": "a new identity",
 		"CancelPromotion.op_id": any, "GetPromotion.share_id": any, "GetDivergentCopy.host_id": any, "PurgeDivergentCopy.host_id": any,
 

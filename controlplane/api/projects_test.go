@@ -120,6 +120,15 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		{"share", "CreateReplica"}: func(id string) error {
 			return second(c.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{ShareId: id}))
 		},
+		{"share", "PreviewReplicaEncryption"}: func(id string) error {
+			return second(c.Replicas.PreviewReplicaEncryption(ctx, &tarnv1.CreateReplicaRequest{ShareId: id}))
+		},
+		{"share", "PreviewShareEncryption"}: func(id string) error {
+			return second(c.Shares.PreviewShareEncryption(ctx, &tarnv1.CreateShareRequest{FromShareId: id, At: timestamppb.New(time.Unix(1, 0))}))
+		},
+		{"snapshot", "PreviewShareEncryption"}: func(id string) error {
+			return second(c.Shares.PreviewShareEncryption(ctx, &tarnv1.CreateShareRequest{SizeGib: 2, SnapshotId: id}))
+		},
 		{"share", "SoftDeleteShare"}: func(id string) error {
 			return second(c.Shares.SoftDeleteShare(ctx, &tarnv1.SoftDeleteShareRequest{Id: id}))
 		},

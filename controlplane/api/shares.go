@@ -36,19 +36,22 @@ func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest
 			asked.ShareNetworkId = req.GetShareNetwork()
 			return nil, nil, repeatedCreate("share", old, v.SameShare(old, asked, ""))
 		}
-		plan := planShare
-		if req.GetFromShareId() != "" {
-			plan = func(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest) (*raftv1.Command, *schedule.Request, error) {
-				return planClone(v, who, req, past)
-			}
-		}
-		cmd, place, err := plan(v, who, req)
-		if err == nil {
-			err = s.cloneGroup(ctx, v, req, cmd.GetCreateShare(), place)
-		}
-		return cmd, place, err
+		return s.planNew(ctx, v, req, past)
 	}))
 	return s.respond(who, made, err)
+}
+
+// planNew is planShare for any new share, also one of an earlier state and the clone of a group.
+func (s *shares) planNew(ctx context.Context, v *raftfsm.View, req *tarnv1.CreateShareRequest, past finder) (cmd *raftv1.Command, place *schedule.Request, err error) {
+	if req.GetFromShareId() != "" {
+		cmd, place, err = planClone(v, gate.From(ctx), req, past)
+	} else {
+		cmd, place, err = planShare(v, gate.From(ctx), req)
+	}
+	if err == nil {
+		err = s.cloneGroup(ctx, v, req, cmd.GetCreateShare(), place)
+	}
+	return cmd, place, err
 }
 
 // planShare resolves the type, snapshot and network that req names. It returns the command that

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -36,17 +38,26 @@ func (t *tally) whyEncrypted(s *tarnv1.Share, r *tarnv1.Replica) string {
 	if s.GetTree().GetContainer() || raftfsm.IsGoing(r) {
 		return ""
 	}
-	switch t.lastReport(r).GetEncryption() {
-	case tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED:
+	switch cmp.Or(t.reportedUnencrypted(s, r), r.GetUnencrypted()) {
+	case tarnv1.Unencrypted_UNENCRYPTED_BELOW_ENCRYPTED:
 		return "it lies below an encrypted dataset"
-	case tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF:
-		snapshot, _ := t.View.Snapshot(s.GetSnapshotId())
-		origin, _ := t.View.Share(cmp.Or(s.GetOrigin().GetShareId(), snapshot.GetShareId()))
-		if t.fromEncryptedPool(s) || origin != nil && t.fromEncryptedPool(origin) {
-			return "its data come from an encrypted pool"
-		}
+	case tarnv1.Unencrypted_UNENCRYPTED_FROM_ENCRYPTED_POOL:
+		return "its data come from an encrypted pool"
 	}
 	return ""
+}
+
+// reportedUnencrypted is Replica.unencrypted by the present reports, which the log may not have yet.
+func (t *tally) reportedUnencrypted(s *tarnv1.Share, r *tarnv1.Replica) tarnv1.Unencrypted {
+	switch t.lastReport(r).GetEncryption() {
+	case tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED:
+		return tarnv1.Unencrypted_UNENCRYPTED_BELOW_ENCRYPTED
+	case tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF:
+		if origin := reconcile.OriginOf(t.View, s); t.fromEncryptedPool(s) || origin != nil && t.fromEncryptedPool(origin) {
+			return tarnv1.Unencrypted_UNENCRYPTED_FROM_ENCRYPTED_POOL
+		}
+	}
+	return tarnv1.Unencrypted_UNENCRYPTED_UNSPECIFIED
 }
 
 // fromEncryptedPool reports whether a share's active replica inherits a key, or its first one, which may have failed over.
@@ -63,8 +74,28 @@ func (t *tally) fromEncryptedPool(s *tarnv1.Share) bool {
 // inheritsKey judges a silent replica by its pool.
 func (t *tally) inheritsKey(s *tarnv1.Share, r *tarnv1.Replica) bool {
 	if report := t.lastReport(r); report != nil {
-		return report.GetEncryption() == tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED
+		return reconcile.InheritsKey(report)
 	}
 	h, _ := t.View.Host(r.GetHostId())
 	return extraspec.ReliesOnPool(s, h, r.GetPool())
+}
+
+// checkDecryptingSends adds a problem for an encrypted pool whose version of ZFS can damage the shares that it sends.
+func (t *tally) checkDecryptingSends(h *tarnv1.Host, pool string) {
+	if !extraspec.PoolCan(h, pool, extraspec.UnsafeSendsCapability) {
+		return
+	}
+	n := 0
+	for r := range t.View.ReplicasOnHost(h.GetId()) {
+		s, _ := t.View.Share(r.GetShareId())
+		sends := r.GetPool() == pool && r.GetId() == s.GetFencing().GetOwnerReplicaId() && len(t.View.ReplicasOfShare(s.GetId())) > 1
+		if sends && !extraspec.Encrypted(s.GetExtraSpecs()) && t.inheritsKey(s, r) {
+			n++
+		}
+	}
+	if n > 0 {
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ZFS_UNSAFE, about: aboutPool(h, pool), command: "zfs version"}
+		t.addProblem(f, "pool %s of host %s sends %s decrypted: in its version of OpenZFS that can leave permanent errors in snapshots. "+
+			"Upgrade it to 2.2.8, 2.3.3 or later, and reboot; `zfs version` there shows the version.", pool, h.GetName(), display.Plural(n, "dataset"))
+	}
 }

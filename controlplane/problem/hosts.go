@@ -51,6 +51,9 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 	}
 	t.checkHeldOrders(h)
 	t.checkIntegrity(h)
+	for _, p := range h.GetPools() {
+		t.checkDecryptingSends(h, p.GetName())
+	}
 	seen, heard := t.Soft.Host(h.GetId())
 	if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
 		if h.GetOffsite() { // only a missed RPO makes its absence a problem

@@ -53,20 +53,52 @@ func TestDrainWaitsForItsTarget(t *testing.T) {
 	}
 }
 
+func (w *world) encrypt(name string) {
+	h, _ := w.fsm.View().Host(name)
+	h = proto.CloneOf(h)
+	h.Pools[0].Capabilities = map[string]string{extraspec.EncryptsCapability: "true"}
+	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
+}
+
+func TestDrainToANamedPlainPoolWarns(t *testing.T) {
+	w := copiedWorld(t)
+	for _, c := range []struct {
+		encrypted string
+		warns     bool
+	}{{"b", true}, {"c", false}} {
+		w.encrypt(c.encrypted)
+		w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c"}))
+		h, _ := w.fsm.View().Host("b")
+		moves := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h, nil).Moves
+		if len(moves) != 1 || moves[0].GetLosesEncryption() != c.warns {
+			t.Errorf("once %s is encrypted, the plan is %v", c.encrypted, moves)
+		}
+	}
+}
+
+func TestUnencryptedCopyIsRecorded(t *testing.T) {
+	const fromPool = tarnv1.Unencrypted_UNENCRYPTED_FROM_ENCRYPTED_POOL
+	const off, inherited = tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_OFF, tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED
+	w := copiedWorld(t)
+	for i, step := range []struct {
+		owner, copy tarnv1.ReplicaEncryption
+		want        tarnv1.Unencrypted
+	}{{off, off, 0}, {inherited, off, fromPool}, {0, off, fromPool}, {inherited, 0, fromPool}, {inherited, inherited, 0}} {
+		w.hosts["a"].adds, w.hosts["b"].adds = &tarnv1.ReplicaReport{Encryption: step.owner}, &tarnv1.ReplicaReport{Encryption: step.copy}
+		if w.run(10 * time.Second); w.replicaOn("s", "b").GetUnencrypted() != step.want {
+			t.Errorf("after step %d the copy is %v", i, w.replicaOn("s", "b").GetUnencrypted())
+		}
+	}
+}
+
 func TestDrainWaitsForAnEncryptedPool(t *testing.T) {
 	w := copiedWorld(t)
-	encrypt := func(name string) {
-		h, _ := w.fsm.View().Host(name)
-		h = proto.CloneOf(h)
-		h.Pools[0].Capabilities = map[string]string{extraspec.EncryptsCapability: "true"}
-		w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
-	}
-	encrypt("a")
+	w.encrypt("a")
 	w.must(replacement("b", nil))
 	if w.run(2 * time.Minute); w.placement("s") != "A b" {
 		t.Errorf("beside plain pools the share is on %q", w.placement("s"))
 	}
-	encrypt("c")
+	w.encrypt("c")
 	if w.run(10 * time.Minute); w.placement("s") != "A c" {
 		t.Errorf("the share is on %q: %q", w.placement("s"), w.drainObstacles("b"))
 	}

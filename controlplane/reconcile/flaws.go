@@ -33,6 +33,7 @@ const (
 	flawSuspect
 	flawProperties
 	flawAhead
+	flawNoStreams
 	flawUnreachable
 	flawLostZone
 	flawLacksMember
@@ -143,7 +144,7 @@ func (s *shareFacts) reportedFlaws(rep *tarnv1.Replica) flaws {
 func (r *round) copyFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 	report, rpo := s.report(rep.GetId()), assignment.RPO(s.Share)
 	lag, known := r.obs.Lag(s.heard(rep.GetId()))
-	all := flawSuspect.when(r.view.Suspect(rep)) |
+	all := flawSuspect.when(r.view.Suspect(rep)) | flawNoStreams.when(s.report(s.owner()).GetStreamsStopped()) |
 		flawUnbound.when(!r.view.Bound(s.Share, rep) && (r.stonith(s.replica(s.owner()).GetHostId()) == nil || r.ownerPoolLost(s))) |
 		flawBehind.when(rep.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || !known || lag > rpo+syncHysteresis(rpo))
 	if report == nil {

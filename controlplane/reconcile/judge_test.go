@@ -162,3 +162,14 @@ func TestCloneHoldsUpNoFailover(t *testing.T) {
 	}
 	w.after(0, "a B")
 }
+
+func TestOwnerThatSendsNothingIsNotStopped(t *testing.T) {
+	w := standbyWorld(t, "b")
+	w.hosts["a"].adds = &tarnv1.ReplicaReport{StreamsStopped: true}
+	w.run(10 * time.Second)
+	j, share := w.judge()
+	planned, _ := j.Refusal(share, w.replicaOn("s", "b"), false, true)
+	if forced, _ := j.Refusal(share, w.replicaOn("s", "b"), true, true); !strings.Contains(planned, "key of its own") || forced != "" {
+		t.Errorf("a planned promotion gets %q, a forced one %q", planned, forced)
+	}
+}

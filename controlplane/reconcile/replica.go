@@ -59,7 +59,7 @@ func changes(t *raftv1.ReplicaTransition) bool {
 	return t.GetStatus() != 0 || t.GetReplicaState() != 0 || t.GetGone() || t.GetError() != nil || t.GetClearError() || t.GetEndManualState() ||
 		t.GetSetExportLocations() || t.GetSetRuleErrors() || t.GetSetDivergentCopies() ||
 		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil || t.GetDataset() != "" || t.GetSyncedAt() != nil ||
-		len(t.GetRemovedSnapshotIds()) > 0
+		len(t.GetRemovedSnapshotIds()) > 0 || t.Unencrypted != nil
 }
 
 // followMove adds to t a new name or mountpoint that the host of a replica in place has reported.
@@ -104,6 +104,7 @@ func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *ta
 	r.updateError(s, rep, report, status, t)
 	r.replicaState(s, rep, report, status, t)
 	r.updateExports(s, rep, report, t)
+	r.updateUnencrypted(s, rep, report, t)
 	r.reportPruning(s, rep, report.GetEarlyPruning())
 	t.RemovedSnapshotIds = removedSnapshots(rep, report)
 	if report.GetAppliedAccessRevision() > rep.GetAppliedAccessRevision() {

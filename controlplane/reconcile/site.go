@@ -218,7 +218,7 @@ func (l *layout) request(w wish) *schedule.Request {
 		req.Existing = append(req.Existing, e)
 	}
 	req.SkipZone = func(zone string) bool { return !l.zoneStates()[zone] || w.freeZone && inZone(others, zone) }
-	encrypted := w.onlyHost == "" && (l.reliesOnPool(l.owner) || l.reliesOnPool(w.old))
+	encrypted := w.onlyHost == "" && l.needsEncryptedPool(w.old)
 	req.Avoid = func(h *tarnv1.Host, pool, zone string) string {
 		switch {
 		case encrypted && !extraspec.PoolCan(h, pool, extraspec.EncryptsCapability):
@@ -238,12 +238,6 @@ func (l *layout) request(w wish) *schedule.Request {
 		return ""
 	}
 	return req
-}
-
-// reliesOnPool reports whether only its pool encrypts a replica, which may be nil.
-func (l *layout) reliesOnPool(rep *tarnv1.Replica) bool {
-	h, _ := l.view.Host(rep.GetHostId())
-	return extraspec.ReliesOnPool(l.share.Share, h, rep.GetPool())
 }
 
 // usedGiB returns the space that a replica takes, by its last report. That of a tree's root includes its members.
@@ -291,6 +285,7 @@ func (l *layout) create(s site, id string) *raftv1.Command {
 func (l *layout) describe(s step) *tarnv1.PlannedMove {
 	to := cmp.Or(s.heir, s.site.replica)
 	m := DescribeMove(l.view, l.share.Share, s.old, to)
+	m.LosesEncryption = m.GetTo() != "" && l.needsEncryptedPool(s.old) && !l.reliesOnPool(to)
 	if m.SharesZone = s.site.crowded; s.heir != nil {
 		m.Move.Id, m.State = s.heir.GetId(), tarnv1.MoveState_MOVE_STATE_RUNNING
 	}

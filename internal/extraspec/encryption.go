@@ -9,6 +9,9 @@ import (
 // EncryptsCapability is the capability of a pool that encrypts the streams which it receives.
 const EncryptsCapability = "tarn:encrypts"
 
+// UnsafeSendsCapability marks such a pool if its version of ZFS can damage a dataset that it sends decrypted.
+const UnsafeSendsCapability = "tarn:unsafe_sends"
+
 // PoolEncryption reports whether the specs ask that each replica is encrypted with the key of its pool.
 func PoolEncryption(specs map[string]string) bool { return Truth(specs[PoolEncryptionKey]) }
 

@@ -1,11 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
 
 	"tarn/cmd/tarn/command"
 	"tarn/internal/extraspec"
@@ -26,66 +25,39 @@ func printPoolKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *ta
 	}
 }
 
-// confirmEncryption warns of a new copy that would be less encrypted than its source or its place, and asks. to and into
-// may be empty. Only operators see hosts; other users learn of such a copy as a problem.
-func (a *app) confirmEncryption(ctx context.Context, shareID, to, into string, yes bool) error {
-	s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: shareID})
-	if err != nil || extraspec.Encrypted(s.GetExtraSpecs()) || extraspec.PoolEncryption(s.GetExtraSpecs()) {
-		return err
-	}
-	encrypted := ""
-	if a.leavesEncryptedPools(ctx, s, to, into) {
-		encrypted = "the active replica's pool"
-	} else if into != "" {
-		ask := &tarnv1.ManageReplicaPreviewRequest{ShareId: shareID, OnlyHost: to, FromDataset: into}
-		preview, _ := a.api.Replicas.ManageReplicaPreview(ctx, ask) // the creation reports a refusal
-		encrypted = preview.GetFinding().GetUnencryptedBelow()
-	}
-	if encrypted == "" {
+// confirmEncryption warns of a new copy that would be less encrypted than its source or its place, and asks. It leaves a
+// refusal to the creation.
+func (a *app) confirmEncryption(ctx context.Context, req *tarnv1.CreateReplicaRequest, yes bool) error {
+	preview, _ := a.api.Replicas.PreviewReplicaEncryption(ctx, req)
+	return a.confirmUnencrypted(ctx, preview, yes)
+}
+
+// confirmEncryptionOfClone is confirmEncryption for a new share that may be a clone.
+func (a *app) confirmEncryptionOfClone(ctx context.Context, req *tarnv1.CreateShareRequest, yes bool) error {
+	if req.GetFromShareId()+req.GetSnapshotId() == "" {
 		return nil
 	}
+	preview, _ := a.api.Shares.PreviewShareEncryption(ctx, req)
+	return a.confirmUnencrypted(ctx, preview, yes)
+}
+
+func (a *app) confirmUnencrypted(ctx context.Context, preview *tarnv1.EncryptionPreview, yes bool) error {
+	if preview.GetUnencrypted() == tarnv1.Unencrypted_UNENCRYPTED_UNSPECIFIED {
+		return nil
+	}
+	encrypted := cmp.Or(preview.GetBelow(), "the active replica's pool")
 	fmt.Fprintf(a.stderr, "the copy is stored UNENCRYPTED, although %s is encrypted\n%s\n", command.Printable(encrypted), unencryptedAdvice)
 	return a.Confirm(ctx, yes, "Anybody with its disks can read the files.")
 }
 
-// confirmEncryptionOfClone is confirmEncryption for a new share that may be a clone at a named place.
-func (a *app) confirmEncryptionOfClone(ctx context.Context, req *tarnv1.CreateShareRequest, yes bool) error {
-	origin := req.GetFromShareId()
-	if req.GetOnlyHost() == "" || origin+req.GetSnapshotId() == "" {
-		return nil
+// warnOfNewKey says that the key of a new share has to be saved. Its host names the file once the share is available.
+func (a *app) warnOfNewKey(ctx context.Context, s *tarnv1.Share) {
+	if !extraspec.Encrypted(s.GetExtraSpecs()) || s.GetOrigin() != nil {
+		return
 	}
-	if origin == "" {
-		snapshot, err := a.api.Snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: req.GetSnapshotId()})
-		if err != nil {
-			return err
-		}
-		origin = snapshot.GetShareId()
-	}
-	return a.confirmEncryption(ctx, origin, req.GetOnlyHost(), "", yes)
-}
-
-// leavesEncryptedPools reports whether only its pool encrypts a share, and the place of a new copy has no other such pool.
-func (a *app) leavesEncryptedPools(ctx context.Context, s *tarnv1.Share, to, into string) bool {
 	owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: s.GetFencing().GetOwnerReplicaId()})
-	if owner.GetHostId() == "" {
-		return false
-	}
-	from, _ := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: owner.GetHostId()})
-	if !extraspec.ReliesOnPool(s, from, owner.GetPool()) {
-		return false
-	}
-	name, pool := hostpool.Cut(to)
-	if into != "" {
-		pool, _, _ = strings.Cut(into, "/")
-	}
-	if name != "" {
-		h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name})
-		return err == nil && !extraspec.PoolCan(h, pool, extraspec.EncryptsCapability)
-	}
-	all, _ := a.api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
-	replicas, _ := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: s.GetId()})
-	return !slices.ContainsFunc(all.GetHosts(), func(h *tarnv1.Host) bool {
-		taken := slices.ContainsFunc(replicas.GetReplicas(), func(r *tarnv1.Replica) bool { return r.GetHostId() == h.GetId() })
-		return !taken && !h.GetOffsite() && extraspec.PoolCan(h, pool, extraspec.EncryptsCapability)
-	})
+	file := cmp.Or(owner.GetObserved().GetKeyFile(), s.GetId()+".key in encryption.key_dir")
+	fmt.Fprintf(a.stderr, "SAVE ITS KEY: only %s gets it, as the file %s. Without that file no copy can be read\n"+
+		"Copy it to a safe place, and to the same directory on each host that is to serve the share\n",
+		command.Printable(cmp.Or(hostpool.Host(owner.GetHost()), "its host")), command.Printable(file))
 }

@@ -191,11 +191,7 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 		}
 		return c.printPlan(a, h)
 	}
-	for _, m := range h.GetDrainMoves() {
-		if m.GetSharesZone() {
-			fmt.Fprintf(a.stderr, "share %s: %s\n", command.Printable(moveName(m)), command.Printable(moveNote(m)))
-		}
-	}
+	a.warnOfMoves(h.GetDrainMoves())
 	req.DryRun = false
 	if h, err = api.Hosts.DrainHost(ctx, req); err != nil {
 		return err

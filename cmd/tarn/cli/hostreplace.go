@@ -108,6 +108,7 @@ func (c *hostReplace) plan(ctx context.Context, a *app, req *tarnv1.ReplaceHostR
 	case len(moves) > 0 && a.ForPeople():
 		return moves, moveView.printList(a, a.stderr, moves)
 	}
+	a.warnOfMoves(moves)
 	return moves, nil
 }
 

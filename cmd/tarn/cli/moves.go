@@ -99,6 +99,13 @@ func moveName(m *tarnv1.PlannedMove) string {
 }
 
 func moveNote(m *tarnv1.PlannedMove) string {
+	if m.GetLosesEncryption() && !isBlocked(m) {
+		return strings.TrimSuffix("it is stored UNENCRYPTED there, although its data come from an encrypted pool; "+placeNote(m), "; ")
+	}
+	return placeNote(m)
+}
+
+func placeNote(m *tarnv1.PlannedMove) string {
 	switch {
 	case isBlocked(m):
 		return m.GetDetail()
@@ -108,6 +115,15 @@ func moveNote(m *tarnv1.PlannedMove) string {
 		return "is under way"
 	}
 	return m.GetDetail()
+}
+
+// warnOfMoves names the moves that cost a share a zone or its encryption, where no table of all moves is printed.
+func (a *app) warnOfMoves(moves []*tarnv1.PlannedMove) {
+	for _, m := range moves {
+		if m.GetSharesZone() || m.GetLosesEncryption() {
+			fmt.Fprintf(a.stderr, "share %s: %s\n", command.Printable(moveName(m)), command.Printable(moveNote(m)))
+		}
+	}
 }
 
 func isBlocked(m *tarnv1.PlannedMove) bool {

@@ -182,7 +182,10 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
-	if err := a.confirmEncryption(ctx, shareID, c.OnlyHost, cmp.Or(c.Into, c.FromDataset), c.Yes || c.DryRun); err != nil {
+	place := &tarnv1.CreateReplicaRequest{
+		ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, FromDataset: cmp.Or(c.Into, c.FromDataset), Offsite: offsite,
+	}
+	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
 		return err
 	}
 	if c.findInto(ctx, a, shareID); c.DryRun {

@@ -37,7 +37,8 @@ func (c *replicateCmd) planAgain(ctx context.Context, a *app, req *tarnv1.Replic
 	} else if c.NoHistory || c.KeepCopy != "" || c.offsite {
 		fmt.Fprintln(a.stderr, "not copied: the states that --no-history or the copy's own policy leave out; `tarn history` shows the replicas of each state")
 	}
-	if err := a.confirmEncryption(ctx, s.GetId(), c.To, cmp.Or(c.Into, req.GetInto()), c.Yes || c.DryRun); err != nil {
+	place := &tarnv1.CreateReplicaRequest{ShareId: s.GetId(), OnlyHost: c.To, FromDataset: cmp.Or(c.Into, req.GetInto())}
+	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
 		return err
 	}
 	return c.confirmPolicy(ctx, a, s, req.GetKeep())

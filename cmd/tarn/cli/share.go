@@ -164,6 +164,7 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
+	defer a.warnOfNewKey(ctx, s) // also if the wait fails
 	if s.GetTree() == nil {
 		a.reportChosenState(c.At, s.GetOrigin().GetTakenAt())
 	} else if err := a.reportMemberStates(ctx, s, func(m *tarnv1.Share) (*timestamppb.Timestamp, bool) { return m.GetOrigin().GetTakenAt(), true }); err != nil {

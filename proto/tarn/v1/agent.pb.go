@@ -133,10 +133,10 @@ func (Squash) EnumDescriptor() ([]byte, []int) {
 type ReplicaEncryption int32
 
 const (
-	// It has no dataset, or its agent is older.
+	// It has no dataset, its agent has not looked at the datasets above it yet, or is older.
 	ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED ReplicaEncryption = 0
 	ReplicaEncryption_REPLICA_ENCRYPTION_OFF         ReplicaEncryption = 1
-	// It is a copy without encryption below an encrypted dataset.
+	// It is or was a copy, and has no encryption below an encrypted dataset.
 	ReplicaEncryption_REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED ReplicaEncryption = 2
 	// It inherits a key of its host, and its streams are not raw.
 	ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED ReplicaEncryption = 3
@@ -3931,6 +3931,8 @@ type ReplicaReport struct {
 	InstantShape uint32            `protobuf:"varint,630,opt,name=instant_shape,json=instantShape,proto3" json:"instant_shape,omitempty"`
 	NewestShape  uint32            `protobuf:"varint,631,opt,name=newest_shape,json=newestShape,proto3" json:"newest_shape,omitempty"`
 	Encryption   ReplicaEncryption `protobuf:"varint,541,opt,name=encryption,proto3,enum=tarn.v1.ReplicaEncryption" json:"encryption,omitempty"`
+	// The active replica has got a key of its own, and its streams are not raw. It is served, and sends nothing.
+	StreamsStopped bool `protobuf:"varint,760,opt,name=streams_stopped,json=streamsStopped,proto3" json:"streams_stopped,omitempty"`
 	// Set if the last word of the source's host was that it stops.
 	SourceStop *CleanStop `protobuf:"bytes,570,opt,name=source_stop,json=sourceStop,proto3" json:"source_stop,omitempty"`
 	// The root of a tree has not been surveyed in this epoch, so rejoined may yet become true.
@@ -4331,6 +4333,13 @@ func (x *ReplicaReport) GetEncryption() ReplicaEncryption {
 		return x.Encryption
 	}
 	return ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED
+}
+
+func (x *ReplicaReport) GetStreamsStopped() bool {
+	if x != nil {
+		return x.StreamsStopped
+	}
+	return false
 }
 
 func (x *ReplicaReport) GetSourceStop() *CleanStop {
@@ -6700,7 +6709,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xf8\x11\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xa2\x12\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -6764,7 +6773,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\fnewest_shape\x18\xf7\x04 \x01(\rR\vnewestShape\x12;\n" +
 	"\n" +
 	"encryption\x18\x9d\x04 \x01(\x0e2\x1a.tarn.v1.ReplicaEncryptionR\n" +
-	"encryption\x124\n" +
+	"encryption\x12(\n" +
+	"\x0fstreams_stopped\x18\xf8\x05 \x01(\bR\x0estreamsStopped\x124\n" +
 	"\vsource_stop\x18\xba\x04 \x01(\v2\x12.tarn.v1.CleanStopR\n" +
 	"sourceStop\x12\x1f\n" +
 	"\n" +

@@ -1395,8 +1395,11 @@ type ClusterStatus struct {
 	ReplicasError     int32                  `protobuf:"varint,17,opt,name=replicas_error,json=replicasError,proto3" json:"replicas_error,omitempty"`
 	WorstLag          *durationpb.Duration   `protobuf:"bytes,18,opt,name=worst_lag,json=worstLag,proto3" json:"worst_lag,omitempty"`
 	WorstLagReplicaId string                 `protobuf:"bytes,19,opt,name=worst_lag_replica_id,json=worstLagReplicaId,proto3" json:"worst_lag_replica_id,omitempty"`
-	MissedRpo         int32                  `protobuf:"varint,20,opt,name=missed_rpo,json=missedRpo,proto3" json:"missed_rpo,omitempty"`
-	PromotionsRunning int32                  `protobuf:"varint,21,opt,name=promotions_running,json=promotionsRunning,proto3" json:"promotions_running,omitempty"`
+	// The same for off-site and local copies, which worst_lag leaves out, since they may be a day behind by design.
+	WorstOffsiteLag          *durationpb.Duration `protobuf:"bytes,760,opt,name=worst_offsite_lag,json=worstOffsiteLag,proto3" json:"worst_offsite_lag,omitempty"`
+	WorstOffsiteLagReplicaId string               `protobuf:"bytes,761,opt,name=worst_offsite_lag_replica_id,json=worstOffsiteLagReplicaId,proto3" json:"worst_offsite_lag_replica_id,omitempty"`
+	MissedRpo                int32                `protobuf:"varint,20,opt,name=missed_rpo,json=missedRpo,proto3" json:"missed_rpo,omitempty"`
+	PromotionsRunning        int32                `protobuf:"varint,21,opt,name=promotions_running,json=promotionsRunning,proto3" json:"promotions_running,omitempty"`
 	// Shares that clients cannot reach. They are also counted under their status.
 	SharesNotServed int32 `protobuf:"varint,150,opt,name=shares_not_served,json=sharesNotServed,proto3" json:"shares_not_served,omitempty"`
 	// Agents whose registration is refused.
@@ -1595,6 +1598,20 @@ func (x *ClusterStatus) GetWorstLag() *durationpb.Duration {
 func (x *ClusterStatus) GetWorstLagReplicaId() string {
 	if x != nil {
 		return x.WorstLagReplicaId
+	}
+	return ""
+}
+
+func (x *ClusterStatus) GetWorstOffsiteLag() *durationpb.Duration {
+	if x != nil {
+		return x.WorstOffsiteLag
+	}
+	return nil
+}
+
+func (x *ClusterStatus) GetWorstOffsiteLagReplicaId() string {
+	if x != nil {
+		return x.WorstOffsiteLagReplicaId
 	}
 	return ""
 }
@@ -4523,7 +4540,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1dListAvailabilityZonesResponse\x12H\n" +
 	"\x12availability_zones\x18\x01 \x03(\v2\x19.tarn.v1.AvailabilityZoneR\x11availabilityZones\"J\n" +
 	"\x10GetStatusRequest\x126\n" +
-	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\x96\f\n" +
+	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\x9f\r\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -4546,7 +4563,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x14replicas_out_of_sync\x18\x10 \x01(\x05R\x11replicasOutOfSync\x12%\n" +
 	"\x0ereplicas_error\x18\x11 \x01(\x05R\rreplicasError\x126\n" +
 	"\tworst_lag\x18\x12 \x01(\v2\x19.google.protobuf.DurationR\bworstLag\x12/\n" +
-	"\x14worst_lag_replica_id\x18\x13 \x01(\tR\x11worstLagReplicaId\x12\x1d\n" +
+	"\x14worst_lag_replica_id\x18\x13 \x01(\tR\x11worstLagReplicaId\x12F\n" +
+	"\x11worst_offsite_lag\x18\xf8\x05 \x01(\v2\x19.google.protobuf.DurationR\x0fworstOffsiteLag\x12?\n" +
+	"\x1cworst_offsite_lag_replica_id\x18\xf9\x05 \x01(\tR\x18worstOffsiteLagReplicaId\x12\x1d\n" +
 	"\n" +
 	"missed_rpo\x18\x14 \x01(\x05R\tmissedRpo\x12-\n" +
 	"\x12promotions_running\x18\x15 \x01(\x05R\x11promotionsRunning\x12+\n" +
@@ -4984,139 +5003,140 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	59,  // 26: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
 	19,  // 27: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
 	62,  // 28: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	70,  // 29: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	71,  // 30: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	62,  // 31: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	53,  // 32: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	62,  // 33: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	19,  // 34: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	62,  // 35: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	72,  // 36: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	59,  // 37: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	73,  // 38: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	74,  // 39: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	62,  // 40: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	62,  // 41: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	62,  // 42: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
-	59,  // 43: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	34,  // 44: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	72,  // 45: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	72,  // 46: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	75,  // 47: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	59,  // 48: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	75,  // 49: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	19,  // 50: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	19,  // 51: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	19,  // 52: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	72,  // 53: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
-	76,  // 54: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	77,  // 55: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
-	78,  // 56: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	79,  // 57: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	80,  // 58: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	78,  // 59: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	72,  // 60: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	19,  // 61: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	55,  // 62: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	54,  // 63: tarn.v1.ControlNode.lease:type_name -> tarn.v1.LeaseTimes
-	62,  // 64: tarn.v1.LeaseTimes.duration:type_name -> google.protobuf.Duration
-	62,  // 65: tarn.v1.LeaseTimes.wait:type_name -> google.protobuf.Duration
-	62,  // 66: tarn.v1.LeaseTimes.renew:type_name -> google.protobuf.Duration
-	62,  // 67: tarn.v1.LeaseTimes.margin:type_name -> google.protobuf.Duration
-	62,  // 68: tarn.v1.LeaseTimes.enforcement:type_name -> google.protobuf.Duration
-	72,  // 69: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	64,  // 70: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
-	81,  // 71: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,   // 72: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	81,  // 73: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,   // 74: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,   // 75: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,   // 76: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,   // 77: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,   // 78: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	82,  // 79: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	82,  // 80: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	82,  // 81: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10,  // 82: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	81,  // 83: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 84: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
-	12,  // 85: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	15,  // 86: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	83,  // 87: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	17,  // 88: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	20,  // 89: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	22,  // 90: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	23,  // 91: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	24,  // 92: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	32,  // 93: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	81,  // 94: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	26,  // 95: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	28,  // 96: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	30,  // 97: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	39,  // 98: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	31,  // 99: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	35,  // 100: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	38,  // 101: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	41,  // 102: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	42,  // 103: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	44,  // 104: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	45,  // 105: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	46,  // 106: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	84,  // 107: tarn.v1.OperatorService.ExchangeDiscardedLogs:input_type -> tarn.v1.ExchangeDiscardedLogsRequest
-	52,  // 108: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	56,  // 109: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	56,  // 110: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
-	48,  // 111: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	49,  // 112: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	57,  // 113: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	61,  // 114: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 115: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	61,  // 116: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	61,  // 117: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	61,  // 118: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 119: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 120: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 121: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	85,  // 122: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	85,  // 123: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	85,  // 124: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	61,  // 125: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	86,  // 126: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	86,  // 127: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
-	13,  // 128: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	16,  // 129: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	87,  // 130: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	18,  // 131: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	21,  // 132: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 133: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 134: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	25,  // 135: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	33,  // 136: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	86,  // 137: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	27,  // 138: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	29,  // 139: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	37,  // 140: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	40,  // 141: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	37,  // 142: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	36,  // 143: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	75,  // 144: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	75,  // 145: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	43,  // 146: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	88,  // 147: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	88,  // 148: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	47,  // 149: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	89,  // 150: tarn.v1.OperatorService.ExchangeDiscardedLogs:output_type -> tarn.v1.ExchangeDiscardedLogsResponse
-	53,  // 151: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	53,  // 152: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	53,  // 153: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
-	51,  // 154: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	50,  // 155: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	50,  // 156: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	114, // [114:157] is the sub-list for method output_type
-	71,  // [71:114] is the sub-list for method input_type
-	71,  // [71:71] is the sub-list for extension type_name
-	71,  // [71:71] is the sub-list for extension extendee
-	0,   // [0:71] is the sub-list for field type_name
+	62,  // 29: tarn.v1.ClusterStatus.worst_offsite_lag:type_name -> google.protobuf.Duration
+	70,  // 30: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	71,  // 31: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	62,  // 32: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	53,  // 33: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	62,  // 34: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	19,  // 35: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	62,  // 36: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	72,  // 37: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	59,  // 38: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	73,  // 39: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	74,  // 40: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	62,  // 41: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 42: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 43: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
+	59,  // 44: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	34,  // 45: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	72,  // 46: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	72,  // 47: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	75,  // 48: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	59,  // 49: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	75,  // 50: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	19,  // 51: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	19,  // 52: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	19,  // 53: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	72,  // 54: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	76,  // 55: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	77,  // 56: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	78,  // 57: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	79,  // 58: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	80,  // 59: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	78,  // 60: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	72,  // 61: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	19,  // 62: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	55,  // 63: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	54,  // 64: tarn.v1.ControlNode.lease:type_name -> tarn.v1.LeaseTimes
+	62,  // 65: tarn.v1.LeaseTimes.duration:type_name -> google.protobuf.Duration
+	62,  // 66: tarn.v1.LeaseTimes.wait:type_name -> google.protobuf.Duration
+	62,  // 67: tarn.v1.LeaseTimes.renew:type_name -> google.protobuf.Duration
+	62,  // 68: tarn.v1.LeaseTimes.margin:type_name -> google.protobuf.Duration
+	62,  // 69: tarn.v1.LeaseTimes.enforcement:type_name -> google.protobuf.Duration
+	72,  // 70: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	64,  // 71: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
+	81,  // 72: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 73: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	81,  // 74: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 75: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 76: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 77: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 78: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 79: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	82,  // 80: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	82,  // 81: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	82,  // 82: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 83: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	81,  // 84: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 85: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
+	12,  // 86: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	15,  // 87: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	83,  // 88: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	17,  // 89: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	20,  // 90: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	22,  // 91: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	23,  // 92: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	24,  // 93: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	32,  // 94: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	81,  // 95: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	26,  // 96: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	28,  // 97: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	30,  // 98: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	39,  // 99: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	31,  // 100: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	35,  // 101: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	38,  // 102: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	41,  // 103: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	42,  // 104: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	44,  // 105: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	45,  // 106: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	46,  // 107: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	84,  // 108: tarn.v1.OperatorService.ExchangeDiscardedLogs:input_type -> tarn.v1.ExchangeDiscardedLogsRequest
+	52,  // 109: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	56,  // 110: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	56,  // 111: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 112: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 113: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	57,  // 114: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	61,  // 115: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 116: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	61,  // 117: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	61,  // 118: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	61,  // 119: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 120: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 121: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 122: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	85,  // 123: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	85,  // 124: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	85,  // 125: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	61,  // 126: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	86,  // 127: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	86,  // 128: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 129: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 130: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	87,  // 131: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 132: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 133: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 134: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 135: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 136: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 137: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	86,  // 138: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 139: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 140: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 141: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 142: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 143: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 144: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	75,  // 145: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	75,  // 146: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 147: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	88,  // 148: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	88,  // 149: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 150: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	89,  // 151: tarn.v1.OperatorService.ExchangeDiscardedLogs:output_type -> tarn.v1.ExchangeDiscardedLogsResponse
+	53,  // 152: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 153: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	53,  // 154: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 155: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 156: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 157: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	115, // [115:158] is the sub-list for method output_type
+	72,  // [72:115] is the sub-list for method input_type
+	72,  // [72:72] is the sub-list for extension type_name
+	72,  // [72:72] is the sub-list for extension extendee
+	0,   // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }

@@ -235,6 +235,8 @@ const (
 	ProblemKind_PROBLEM_KIND_FOREIGN_EXPORT ProblemKind = 60
 	// A bind mount of a share could not be mounted again.
 	ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST ProblemKind = 61
+	// An encrypted pool sends shares decrypted, which its version of OpenZFS cannot do safely.
+	ProblemKind_PROBLEM_KIND_ZFS_UNSAFE ProblemKind = 66
 	// Both of two servers took over, and the decisions of one were discarded.
 	ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED ProblemKind = 70
 )
@@ -304,6 +306,7 @@ var (
 		59: "PROBLEM_KIND_COPY_UNENCRYPTED",
 		60: "PROBLEM_KIND_FOREIGN_EXPORT",
 		61: "PROBLEM_KIND_BIND_MOUNT_LOST",
+		66: "PROBLEM_KIND_ZFS_UNSAFE",
 		70: "PROBLEM_KIND_DECISIONS_DISCARDED",
 	}
 	ProblemKind_value = map[string]int32{
@@ -369,6 +372,7 @@ var (
 		"PROBLEM_KIND_COPY_UNENCRYPTED":     59,
 		"PROBLEM_KIND_FOREIGN_EXPORT":       60,
 		"PROBLEM_KIND_BIND_MOUNT_LOST":      61,
+		"PROBLEM_KIND_ZFS_UNSAFE":           66,
 		"PROBLEM_KIND_DECISIONS_DISCARDED":  70,
 	}
 )
@@ -679,7 +683,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\x87\x10\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xa4\x10\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -743,7 +747,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x19PROBLEM_KIND_FILES_HIDDEN\x10:\x12!\n" +
 	"\x1dPROBLEM_KIND_COPY_UNENCRYPTED\x10;\x12\x1f\n" +
 	"\x1bPROBLEM_KIND_FOREIGN_EXPORT\x10<\x12 \n" +
-	"\x1cPROBLEM_KIND_BIND_MOUNT_LOST\x10=\x12$\n" +
+	"\x1cPROBLEM_KIND_BIND_MOUNT_LOST\x10=\x12\x1b\n" +
+	"\x17PROBLEM_KIND_ZFS_UNSAFE\x10B\x12$\n" +
 	" PROBLEM_KIND_DECISIONS_DISCARDED\x10FB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (

@@ -156,6 +156,8 @@ const (
 	RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED RecoveryVerdict = 6
 	// A group has off_instant.
 	RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT RecoveryVerdict = 7
+	// A share has dropped_specs.
+	RecoveryVerdict_RECOVERY_VERDICT_DROPPED_SPECS RecoveryVerdict = 8
 )
 
 // Enum value maps for RecoveryVerdict.
@@ -169,16 +171,18 @@ var (
 		5: "RECOVERY_VERDICT_NOTHING",
 		6: "RECOVERY_VERDICT_UNLABELLED",
 		7: "RECOVERY_VERDICT_OFF_INSTANT",
+		8: "RECOVERY_VERDICT_DROPPED_SPECS",
 	}
 	RecoveryVerdict_value = map[string]int32{
-		"RECOVERY_VERDICT_UNSPECIFIED": 0,
-		"RECOVERY_VERDICT_COMPLETE":    1,
-		"RECOVERY_VERDICT_OBSTACLE":    2,
-		"RECOVERY_VERDICT_MISSING":     3,
-		"RECOVERY_VERDICT_ELSEWHERE":   4,
-		"RECOVERY_VERDICT_NOTHING":     5,
-		"RECOVERY_VERDICT_UNLABELLED":  6,
-		"RECOVERY_VERDICT_OFF_INSTANT": 7,
+		"RECOVERY_VERDICT_UNSPECIFIED":   0,
+		"RECOVERY_VERDICT_COMPLETE":      1,
+		"RECOVERY_VERDICT_OBSTACLE":      2,
+		"RECOVERY_VERDICT_MISSING":       3,
+		"RECOVERY_VERDICT_ELSEWHERE":     4,
+		"RECOVERY_VERDICT_NOTHING":       5,
+		"RECOVERY_VERDICT_UNLABELLED":    6,
+		"RECOVERY_VERDICT_OFF_INSTANT":   7,
+		"RECOVERY_VERDICT_DROPPED_SPECS": 8,
 	}
 )
 
@@ -1411,6 +1415,60 @@ func (x *ManageReplicaPreviewRequest) GetMaxWait() *durationpb.Duration {
 	return nil
 }
 
+// EncryptionPreview is empty unless a new replica would be less encrypted than it seems.
+type EncryptionPreview struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Unencrypted Unencrypted            `protobuf:"varint,1,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted" json:"unencrypted,omitempty"`
+	// With UNENCRYPTED_BELOW_ENCRYPTED: the encrypted dataset.
+	Below         string `protobuf:"bytes,2,opt,name=below,proto3" json:"below,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EncryptionPreview) Reset() {
+	*x = EncryptionPreview{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncryptionPreview) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncryptionPreview) ProtoMessage() {}
+
+func (x *EncryptionPreview) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncryptionPreview.ProtoReflect.Descriptor instead.
+func (*EncryptionPreview) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *EncryptionPreview) GetUnencrypted() Unencrypted {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return Unencrypted_UNENCRYPTED_UNSPECIFIED
+}
+
+func (x *EncryptionPreview) GetBelow() string {
+	if x != nil {
+		return x.Below
+	}
+	return ""
+}
+
 type ManagePreview struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// host@backend#pool.
@@ -1427,7 +1485,7 @@ type ManagePreview struct {
 
 func (x *ManagePreview) Reset() {
 	*x = ManagePreview{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[13]
+	mi := &file_tarn_v1_shares_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1497,7 @@ func (x *ManagePreview) String() string {
 func (*ManagePreview) ProtoMessage() {}
 
 func (x *ManagePreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[13]
+	mi := &file_tarn_v1_shares_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1510,7 @@ func (x *ManagePreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManagePreview.ProtoReflect.Descriptor instead.
 func (*ManagePreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ManagePreview) GetHost() string {
@@ -1538,7 +1596,7 @@ type ReplicateDatasetRequest struct {
 
 func (x *ReplicateDatasetRequest) Reset() {
 	*x = ReplicateDatasetRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[14]
+	mi := &file_tarn_v1_shares_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1608,7 @@ func (x *ReplicateDatasetRequest) String() string {
 func (*ReplicateDatasetRequest) ProtoMessage() {}
 
 func (x *ReplicateDatasetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[14]
+	mi := &file_tarn_v1_shares_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1621,7 @@ func (x *ReplicateDatasetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateDatasetRequest.ProtoReflect.Descriptor instead.
 func (*ReplicateDatasetRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReplicateDatasetRequest) GetDataset() string {
@@ -1727,7 +1785,7 @@ type ReplicateDatasetResponse struct {
 
 func (x *ReplicateDatasetResponse) Reset() {
 	*x = ReplicateDatasetResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[15]
+	mi := &file_tarn_v1_shares_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1797,7 @@ func (x *ReplicateDatasetResponse) String() string {
 func (*ReplicateDatasetResponse) ProtoMessage() {}
 
 func (x *ReplicateDatasetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[15]
+	mi := &file_tarn_v1_shares_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1810,7 @@ func (x *ReplicateDatasetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicateDatasetResponse.ProtoReflect.Descriptor instead.
 func (*ReplicateDatasetResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicateDatasetResponse) GetRequest() *ReplicateDatasetRequest {
@@ -1824,7 +1882,7 @@ type ReplicatePlan struct {
 
 func (x *ReplicatePlan) Reset() {
 	*x = ReplicatePlan{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[16]
+	mi := &file_tarn_v1_shares_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +1894,7 @@ func (x *ReplicatePlan) String() string {
 func (*ReplicatePlan) ProtoMessage() {}
 
 func (x *ReplicatePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[16]
+	mi := &file_tarn_v1_shares_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +1907,7 @@ func (x *ReplicatePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicatePlan.ProtoReflect.Descriptor instead.
 func (*ReplicatePlan) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicatePlan) GetShareType() string {
@@ -1932,7 +1990,7 @@ type UnmanageShareRequest struct {
 
 func (x *UnmanageShareRequest) Reset() {
 	*x = UnmanageShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[17]
+	mi := &file_tarn_v1_shares_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2002,7 @@ func (x *UnmanageShareRequest) String() string {
 func (*UnmanageShareRequest) ProtoMessage() {}
 
 func (x *UnmanageShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[17]
+	mi := &file_tarn_v1_shares_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2015,7 @@ func (x *UnmanageShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageShareRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UnmanageShareRequest) GetId() string {
@@ -2014,7 +2072,7 @@ type ListSharesRequest struct {
 
 func (x *ListSharesRequest) Reset() {
 	*x = ListSharesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[18]
+	mi := &file_tarn_v1_shares_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2084,7 @@ func (x *ListSharesRequest) String() string {
 func (*ListSharesRequest) ProtoMessage() {}
 
 func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[18]
+	mi := &file_tarn_v1_shares_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2097,7 @@ func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSharesRequest.ProtoReflect.Descriptor instead.
 func (*ListSharesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListSharesRequest) GetLimit() int32 {
@@ -2188,7 +2246,7 @@ type ListSharesResponse struct {
 
 func (x *ListSharesResponse) Reset() {
 	*x = ListSharesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[19]
+	mi := &file_tarn_v1_shares_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2258,7 @@ func (x *ListSharesResponse) String() string {
 func (*ListSharesResponse) ProtoMessage() {}
 
 func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[19]
+	mi := &file_tarn_v1_shares_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2271,7 @@ func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSharesResponse.ProtoReflect.Descriptor instead.
 func (*ListSharesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListSharesResponse) GetShares() []*Share {
@@ -2254,7 +2312,7 @@ type ConditionCount struct {
 
 func (x *ConditionCount) Reset() {
 	*x = ConditionCount{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	mi := &file_tarn_v1_shares_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2266,7 +2324,7 @@ func (x *ConditionCount) String() string {
 func (*ConditionCount) ProtoMessage() {}
 
 func (x *ConditionCount) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	mi := &file_tarn_v1_shares_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2279,7 +2337,7 @@ func (x *ConditionCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConditionCount.ProtoReflect.Descriptor instead.
 func (*ConditionCount) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConditionCount) GetCondition() Condition {
@@ -2309,7 +2367,7 @@ type UpdateShareRequest struct {
 
 func (x *UpdateShareRequest) Reset() {
 	*x = UpdateShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[21]
+	mi := &file_tarn_v1_shares_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2379,7 @@ func (x *UpdateShareRequest) String() string {
 func (*UpdateShareRequest) ProtoMessage() {}
 
 func (x *UpdateShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[21]
+	mi := &file_tarn_v1_shares_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2392,7 @@ func (x *UpdateShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateShareRequest.ProtoReflect.Descriptor instead.
 func (*UpdateShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *UpdateShareRequest) GetId() string {
@@ -2398,7 +2456,7 @@ type SetShareSpecsRequest struct {
 
 func (x *SetShareSpecsRequest) Reset() {
 	*x = SetShareSpecsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[22]
+	mi := &file_tarn_v1_shares_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2410,7 +2468,7 @@ func (x *SetShareSpecsRequest) String() string {
 func (*SetShareSpecsRequest) ProtoMessage() {}
 
 func (x *SetShareSpecsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[22]
+	mi := &file_tarn_v1_shares_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2423,7 +2481,7 @@ func (x *SetShareSpecsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShareSpecsRequest.ProtoReflect.Descriptor instead.
 func (*SetShareSpecsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetShareSpecsRequest) GetId() string {
@@ -2499,7 +2557,7 @@ type SetShareSpecsResponse struct {
 
 func (x *SetShareSpecsResponse) Reset() {
 	*x = SetShareSpecsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[23]
+	mi := &file_tarn_v1_shares_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2569,7 @@ func (x *SetShareSpecsResponse) String() string {
 func (*SetShareSpecsResponse) ProtoMessage() {}
 
 func (x *SetShareSpecsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[23]
+	mi := &file_tarn_v1_shares_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2582,7 @@ func (x *SetShareSpecsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShareSpecsResponse.ProtoReflect.Descriptor instead.
 func (*SetShareSpecsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetShareSpecsResponse) GetShare() *Share {
@@ -2564,7 +2622,7 @@ type ShareSpecsChange struct {
 
 func (x *ShareSpecsChange) Reset() {
 	*x = ShareSpecsChange{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[24]
+	mi := &file_tarn_v1_shares_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2576,7 +2634,7 @@ func (x *ShareSpecsChange) String() string {
 func (*ShareSpecsChange) ProtoMessage() {}
 
 func (x *ShareSpecsChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[24]
+	mi := &file_tarn_v1_shares_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2589,7 +2647,7 @@ func (x *ShareSpecsChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSpecsChange.ProtoReflect.Descriptor instead.
 func (*ShareSpecsChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ShareSpecsChange) GetShareId() string {
@@ -2660,7 +2718,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[25]
+	mi := &file_tarn_v1_shares_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2672,7 +2730,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[25]
+	mi := &file_tarn_v1_shares_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2685,7 +2743,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SpecChange) GetKey() string {
@@ -2721,7 +2779,7 @@ type UnmetPromise struct {
 
 func (x *UnmetPromise) Reset() {
 	*x = UnmetPromise{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[26]
+	mi := &file_tarn_v1_shares_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2733,7 +2791,7 @@ func (x *UnmetPromise) String() string {
 func (*UnmetPromise) ProtoMessage() {}
 
 func (x *UnmetPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[26]
+	mi := &file_tarn_v1_shares_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2746,7 +2804,7 @@ func (x *UnmetPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmetPromise.ProtoReflect.Descriptor instead.
 func (*UnmetPromise) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UnmetPromise) GetReplicaId() string {
@@ -2786,7 +2844,7 @@ type ApplyShareTypePreviewRequest struct {
 
 func (x *ApplyShareTypePreviewRequest) Reset() {
 	*x = ApplyShareTypePreviewRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[27]
+	mi := &file_tarn_v1_shares_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2798,7 +2856,7 @@ func (x *ApplyShareTypePreviewRequest) String() string {
 func (*ApplyShareTypePreviewRequest) ProtoMessage() {}
 
 func (x *ApplyShareTypePreviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[27]
+	mi := &file_tarn_v1_shares_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2811,7 +2869,7 @@ func (x *ApplyShareTypePreviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyShareTypePreviewRequest.ProtoReflect.Descriptor instead.
 func (*ApplyShareTypePreviewRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ApplyShareTypePreviewRequest) GetId() string {
@@ -2862,7 +2920,7 @@ type ApplyShareTypePreviewResponse struct {
 
 func (x *ApplyShareTypePreviewResponse) Reset() {
 	*x = ApplyShareTypePreviewResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[28]
+	mi := &file_tarn_v1_shares_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +2932,7 @@ func (x *ApplyShareTypePreviewResponse) String() string {
 func (*ApplyShareTypePreviewResponse) ProtoMessage() {}
 
 func (x *ApplyShareTypePreviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[28]
+	mi := &file_tarn_v1_shares_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +2945,7 @@ func (x *ApplyShareTypePreviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyShareTypePreviewResponse.ProtoReflect.Descriptor instead.
 func (*ApplyShareTypePreviewResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ApplyShareTypePreviewResponse) GetChanges() []*ShareSpecsChange {
@@ -2923,7 +2981,7 @@ type DeleteShareRequest struct {
 
 func (x *DeleteShareRequest) Reset() {
 	*x = DeleteShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[29]
+	mi := &file_tarn_v1_shares_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +2993,7 @@ func (x *DeleteShareRequest) String() string {
 func (*DeleteShareRequest) ProtoMessage() {}
 
 func (x *DeleteShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[29]
+	mi := &file_tarn_v1_shares_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3006,7 @@ func (x *DeleteShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShareRequest.ProtoReflect.Descriptor instead.
 func (*DeleteShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteShareRequest) GetId() string {
@@ -2982,7 +3040,7 @@ type SoftDeleteShareRequest struct {
 
 func (x *SoftDeleteShareRequest) Reset() {
 	*x = SoftDeleteShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[30]
+	mi := &file_tarn_v1_shares_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2994,7 +3052,7 @@ func (x *SoftDeleteShareRequest) String() string {
 func (*SoftDeleteShareRequest) ProtoMessage() {}
 
 func (x *SoftDeleteShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[30]
+	mi := &file_tarn_v1_shares_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3007,7 +3065,7 @@ func (x *SoftDeleteShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SoftDeleteShareRequest.ProtoReflect.Descriptor instead.
 func (*SoftDeleteShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SoftDeleteShareRequest) GetId() string {
@@ -3041,7 +3099,7 @@ type RevertShareRequest struct {
 
 func (x *RevertShareRequest) Reset() {
 	*x = RevertShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[31]
+	mi := &file_tarn_v1_shares_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3053,7 +3111,7 @@ func (x *RevertShareRequest) String() string {
 func (*RevertShareRequest) ProtoMessage() {}
 
 func (x *RevertShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[31]
+	mi := &file_tarn_v1_shares_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3066,7 +3124,7 @@ func (x *RevertShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertShareRequest.ProtoReflect.Descriptor instead.
 func (*RevertShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RevertShareRequest) GetId() string {
@@ -3114,7 +3172,7 @@ type ResizeShareRequest struct {
 
 func (x *ResizeShareRequest) Reset() {
 	*x = ResizeShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[32]
+	mi := &file_tarn_v1_shares_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3126,7 +3184,7 @@ func (x *ResizeShareRequest) String() string {
 func (*ResizeShareRequest) ProtoMessage() {}
 
 func (x *ResizeShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[32]
+	mi := &file_tarn_v1_shares_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3139,7 +3197,7 @@ func (x *ResizeShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeShareRequest.ProtoReflect.Descriptor instead.
 func (*ResizeShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ResizeShareRequest) GetId() string {
@@ -3168,7 +3226,7 @@ type AcknowledgeLossRequest struct {
 
 func (x *AcknowledgeLossRequest) Reset() {
 	*x = AcknowledgeLossRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[33]
+	mi := &file_tarn_v1_shares_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3180,7 +3238,7 @@ func (x *AcknowledgeLossRequest) String() string {
 func (*AcknowledgeLossRequest) ProtoMessage() {}
 
 func (x *AcknowledgeLossRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[33]
+	mi := &file_tarn_v1_shares_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3193,7 +3251,7 @@ func (x *AcknowledgeLossRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLossRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLossRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AcknowledgeLossRequest) GetId() string {
@@ -3222,7 +3280,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[34]
+	mi := &file_tarn_v1_shares_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3292,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[34]
+	mi := &file_tarn_v1_shares_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3305,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -3281,7 +3339,7 @@ type UnsetMetadataRequest struct {
 
 func (x *UnsetMetadataRequest) Reset() {
 	*x = UnsetMetadataRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[35]
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3351,7 @@ func (x *UnsetMetadataRequest) String() string {
 func (*UnsetMetadataRequest) ProtoMessage() {}
 
 func (x *UnsetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[35]
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3364,7 @@ func (x *UnsetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*UnsetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UnsetMetadataRequest) GetId() string {
@@ -3333,7 +3391,7 @@ type ResetStatusRequest struct {
 
 func (x *ResetStatusRequest) Reset() {
 	*x = ResetStatusRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3403,7 @@ func (x *ResetStatusRequest) String() string {
 func (*ResetStatusRequest) ProtoMessage() {}
 
 func (x *ResetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3416,7 @@ func (x *ResetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetStatusRequest.ProtoReflect.Descriptor instead.
 func (*ResetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ResetStatusRequest) GetId() string {
@@ -3385,7 +3443,7 @@ type ResetReplicaStateRequest struct {
 
 func (x *ResetReplicaStateRequest) Reset() {
 	*x = ResetReplicaStateRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3455,7 @@ func (x *ResetReplicaStateRequest) String() string {
 func (*ResetReplicaStateRequest) ProtoMessage() {}
 
 func (x *ResetReplicaStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3468,7 @@ func (x *ResetReplicaStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStateRequest.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStateRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ResetReplicaStateRequest) GetId() string {
@@ -3436,7 +3494,7 @@ type ListExportLocationsResponse struct {
 
 func (x *ListExportLocationsResponse) Reset() {
 	*x = ListExportLocationsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3448,7 +3506,7 @@ func (x *ListExportLocationsResponse) String() string {
 func (*ListExportLocationsResponse) ProtoMessage() {}
 
 func (x *ListExportLocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3519,7 @@ func (x *ListExportLocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExportLocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListExportLocationsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListExportLocationsResponse) GetExportLocations() []*ExportLocation {
@@ -3501,7 +3559,7 @@ type CreateReplicaRequest struct {
 
 func (x *CreateReplicaRequest) Reset() {
 	*x = CreateReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3513,7 +3571,7 @@ func (x *CreateReplicaRequest) String() string {
 func (*CreateReplicaRequest) ProtoMessage() {}
 
 func (x *CreateReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3526,7 +3584,7 @@ func (x *CreateReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CreateReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateReplicaRequest) GetId() string {
@@ -3623,7 +3681,7 @@ type SetReplicaOffsiteRequest struct {
 
 func (x *SetReplicaOffsiteRequest) Reset() {
 	*x = SetReplicaOffsiteRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3635,7 +3693,7 @@ func (x *SetReplicaOffsiteRequest) String() string {
 func (*SetReplicaOffsiteRequest) ProtoMessage() {}
 
 func (x *SetReplicaOffsiteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3648,7 +3706,7 @@ func (x *SetReplicaOffsiteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaOffsiteRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaOffsiteRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetReplicaOffsiteRequest) GetId() string {
@@ -3680,7 +3738,7 @@ type RecoverReplicaRequest struct {
 
 func (x *RecoverReplicaRequest) Reset() {
 	*x = RecoverReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3750,7 @@ func (x *RecoverReplicaRequest) String() string {
 func (*RecoverReplicaRequest) ProtoMessage() {}
 
 func (x *RecoverReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3763,7 @@ func (x *RecoverReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverReplicaRequest.ProtoReflect.Descriptor instead.
 func (*RecoverReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RecoverReplicaRequest) GetId() string {
@@ -3761,7 +3819,7 @@ type RecoverSharesRequest struct {
 
 func (x *RecoverSharesRequest) Reset() {
 	*x = RecoverSharesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3773,7 +3831,7 @@ func (x *RecoverSharesRequest) String() string {
 func (*RecoverSharesRequest) ProtoMessage() {}
 
 func (x *RecoverSharesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3786,7 +3844,7 @@ func (x *RecoverSharesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverSharesRequest.ProtoReflect.Descriptor instead.
 func (*RecoverSharesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RecoverSharesRequest) GetFromHost() string {
@@ -3888,7 +3946,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3900,7 +3958,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3913,7 +3971,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Recovery) GetShares() []*RecoveredShare {
@@ -3984,13 +4042,15 @@ type RecoveredShare struct {
 	NewerCopies []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
 	// It comes back unencrypted, although its copy or a dataset above its new place is encrypted.
 	LosesEncryption bool `protobuf:"varint,541,opt,name=loses_encryption,json=losesEncryption,proto3" json:"loses_encryption,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The extra specs of its copy that it comes back without, because its new host or a control-plane node is too old.
+	DroppedSpecs  []string `protobuf:"bytes,760,rep,name=dropped_specs,json=droppedSpecs,proto3" json:"dropped_specs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecoveredShare) Reset() {
 	*x = RecoveredShare{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4002,7 +4062,7 @@ func (x *RecoveredShare) String() string {
 func (*RecoveredShare) ProtoMessage() {}
 
 func (x *RecoveredShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4015,7 +4075,7 @@ func (x *RecoveredShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveredShare.ProtoReflect.Descriptor instead.
 func (*RecoveredShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RecoveredShare) GetShareId() string {
@@ -4172,6 +4232,13 @@ func (x *RecoveredShare) GetLosesEncryption() bool {
 	return false
 }
 
+func (x *RecoveredShare) GetDroppedSpecs() []string {
+	if x != nil {
+		return x.DroppedSpecs
+	}
+	return nil
+}
+
 // NewerCopy is a copy that a recovery does not use.
 type NewerCopy struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -4188,7 +4255,7 @@ type NewerCopy struct {
 
 func (x *NewerCopy) Reset() {
 	*x = NewerCopy{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4267,7 @@ func (x *NewerCopy) String() string {
 func (*NewerCopy) ProtoMessage() {}
 
 func (x *NewerCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4280,7 @@ func (x *NewerCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewerCopy.ProtoReflect.Descriptor instead.
 func (*NewerCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NewerCopy) GetHost() string {
@@ -4272,7 +4339,7 @@ type RecoveredDataset struct {
 
 func (x *RecoveredDataset) Reset() {
 	*x = RecoveredDataset{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4284,7 +4351,7 @@ func (x *RecoveredDataset) String() string {
 func (*RecoveredDataset) ProtoMessage() {}
 
 func (x *RecoveredDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4364,7 @@ func (x *RecoveredDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveredDataset.ProtoReflect.Descriptor instead.
 func (*RecoveredDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RecoveredDataset) GetName() string {
@@ -4361,7 +4428,7 @@ type LeftCopy struct {
 
 func (x *LeftCopy) Reset() {
 	*x = LeftCopy{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4440,7 @@ func (x *LeftCopy) String() string {
 func (*LeftCopy) ProtoMessage() {}
 
 func (x *LeftCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4453,7 @@ func (x *LeftCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftCopy.ProtoReflect.Descriptor instead.
 func (*LeftCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LeftCopy) GetName() string {
@@ -4451,7 +4518,7 @@ type SetReplicaKeepRequest struct {
 
 func (x *SetReplicaKeepRequest) Reset() {
 	*x = SetReplicaKeepRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4463,7 +4530,7 @@ func (x *SetReplicaKeepRequest) String() string {
 func (*SetReplicaKeepRequest) ProtoMessage() {}
 
 func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4476,7 +4543,7 @@ func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetReplicaKeepRequest) GetId() string {
@@ -4522,7 +4589,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4534,7 +4601,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4547,7 +4614,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -4638,7 +4705,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4650,7 +4717,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4663,7 +4730,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -4711,7 +4778,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4723,7 +4790,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4736,7 +4803,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -4800,7 +4867,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +4879,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +4892,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -4868,7 +4935,7 @@ type PromotionPreview struct {
 
 func (x *PromotionPreview) Reset() {
 	*x = PromotionPreview{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4880,7 +4947,7 @@ func (x *PromotionPreview) String() string {
 func (*PromotionPreview) ProtoMessage() {}
 
 func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4893,7 +4960,7 @@ func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionPreview.ProtoReflect.Descriptor instead.
 func (*PromotionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PromotionPreview) GetObstacle() string {
@@ -4943,7 +5010,7 @@ type GetPromotionRequest struct {
 
 func (x *GetPromotionRequest) Reset() {
 	*x = GetPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4955,7 +5022,7 @@ func (x *GetPromotionRequest) String() string {
 func (*GetPromotionRequest) ProtoMessage() {}
 
 func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4968,7 +5035,7 @@ func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPromotionRequest.ProtoReflect.Descriptor instead.
 func (*GetPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GetPromotionRequest) GetOpId() string {
@@ -5002,7 +5069,7 @@ type ListPromotionsRequest struct {
 
 func (x *ListPromotionsRequest) Reset() {
 	*x = ListPromotionsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5014,7 +5081,7 @@ func (x *ListPromotionsRequest) String() string {
 func (*ListPromotionsRequest) ProtoMessage() {}
 
 func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5027,7 +5094,7 @@ func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsRequest.ProtoReflect.Descriptor instead.
 func (*ListPromotionsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListPromotionsRequest) GetShareId() string {
@@ -5053,7 +5120,7 @@ type ListPromotionsResponse struct {
 
 func (x *ListPromotionsResponse) Reset() {
 	*x = ListPromotionsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5065,7 +5132,7 @@ func (x *ListPromotionsResponse) String() string {
 func (*ListPromotionsResponse) ProtoMessage() {}
 
 func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5078,7 +5145,7 @@ func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPromotionsResponse.ProtoReflect.Descriptor instead.
 func (*ListPromotionsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListPromotionsResponse) GetPromotions() []*Promotion {
@@ -5098,7 +5165,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5110,7 +5177,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5123,7 +5190,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -5151,7 +5218,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5163,7 +5230,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5176,7 +5243,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -5210,7 +5277,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5222,7 +5289,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5235,7 +5302,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -5270,7 +5337,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5282,7 +5349,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5362,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -5362,7 +5429,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5441,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5454,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -5442,7 +5509,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5454,7 +5521,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +5534,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -5499,7 +5566,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5511,7 +5578,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5524,7 +5591,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -5587,7 +5654,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5666,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5679,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -5649,7 +5716,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5661,7 +5728,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5674,7 +5741,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -5723,7 +5790,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +5802,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +5815,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -5778,7 +5845,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5790,7 +5857,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5803,7 +5870,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -5851,7 +5918,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5863,7 +5930,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5876,7 +5943,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -5912,7 +5979,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5924,7 +5991,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5937,7 +6004,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -6011,7 +6078,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6090,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6036,7 +6103,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -6088,7 +6155,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6100,7 +6167,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6113,7 +6180,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -6161,7 +6228,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6173,7 +6240,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6186,7 +6253,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -6215,7 +6282,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6227,7 +6294,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6240,7 +6307,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -6274,7 +6341,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6286,7 +6353,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6299,7 +6366,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -6325,7 +6392,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6404,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6417,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -6372,7 +6439,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6384,7 +6451,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6397,7 +6464,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -6434,7 +6501,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6446,7 +6513,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6459,7 +6526,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -6495,7 +6562,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6574,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6587,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -6567,7 +6634,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6579,7 +6646,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6592,7 +6659,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -6661,7 +6728,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6673,7 +6740,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6686,7 +6753,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -6719,7 +6786,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6731,7 +6798,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,7 +6811,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -6790,7 +6857,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6802,7 +6869,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[82]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6815,7 +6882,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -6866,7 +6933,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6878,7 +6945,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[83]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6891,7 +6958,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -7030,7 +7097,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7042,7 +7109,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[84]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7055,7 +7122,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -7101,7 +7168,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7113,7 +7180,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[85]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7126,7 +7193,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -7175,7 +7242,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7187,7 +7254,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[86]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7200,7 +7267,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -7267,7 +7334,7 @@ type GetShareHistoryRequest struct {
 
 func (x *GetShareHistoryRequest) Reset() {
 	*x = GetShareHistoryRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7279,7 +7346,7 @@ func (x *GetShareHistoryRequest) String() string {
 func (*GetShareHistoryRequest) ProtoMessage() {}
 
 func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[87]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7292,7 +7359,7 @@ func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetShareHistoryRequest) GetId() string {
@@ -7338,7 +7405,7 @@ type ShareHistory struct {
 
 func (x *ShareHistory) Reset() {
 	*x = ShareHistory{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7350,7 +7417,7 @@ func (x *ShareHistory) String() string {
 func (*ShareHistory) ProtoMessage() {}
 
 func (x *ShareHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[88]
+	mi := &file_tarn_v1_shares_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7363,7 +7430,7 @@ func (x *ShareHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
 func (*ShareHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ShareHistory) GetShareId() string {
@@ -7410,7 +7477,7 @@ type HistorySource struct {
 
 func (x *HistorySource) Reset() {
 	*x = HistorySource{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7489,7 @@ func (x *HistorySource) String() string {
 func (*HistorySource) ProtoMessage() {}
 
 func (x *HistorySource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[89]
+	mi := &file_tarn_v1_shares_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7502,7 @@ func (x *HistorySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
 func (*HistorySource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *HistorySource) GetReplicaId() string {
@@ -7486,7 +7553,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7498,7 +7565,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[90]
+	mi := &file_tarn_v1_shares_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7511,7 +7578,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -7553,7 +7620,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7565,7 +7632,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[91]
+	mi := &file_tarn_v1_shares_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7578,7 +7645,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -7606,7 +7673,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[92]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7685,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[92]
+	mi := &file_tarn_v1_shares_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7698,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -7659,7 +7726,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[93]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7738,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[93]
+	mi := &file_tarn_v1_shares_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7751,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -7711,7 +7778,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[94]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7723,7 +7790,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[94]
+	mi := &file_tarn_v1_shares_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7736,7 +7803,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{94}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -7758,7 +7825,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[95]
+	mi := &file_tarn_v1_shares_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +7837,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[95]
+	mi := &file_tarn_v1_shares_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7850,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{95}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -7813,7 +7880,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[96]
+	mi := &file_tarn_v1_shares_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7825,7 +7892,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[96]
+	mi := &file_tarn_v1_shares_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7838,7 +7905,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{96}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -7874,7 +7941,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[97]
+	mi := &file_tarn_v1_shares_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +7953,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[97]
+	mi := &file_tarn_v1_shares_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +7966,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{97}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -7933,7 +8000,7 @@ type MendReplicaRequest struct {
 
 func (x *MendReplicaRequest) Reset() {
 	*x = MendReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[98]
+	mi := &file_tarn_v1_shares_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7945,7 +8012,7 @@ func (x *MendReplicaRequest) String() string {
 func (*MendReplicaRequest) ProtoMessage() {}
 
 func (x *MendReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[98]
+	mi := &file_tarn_v1_shares_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7958,7 +8025,7 @@ func (x *MendReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MendReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{98}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *MendReplicaRequest) GetId() string {
@@ -7988,7 +8055,7 @@ type MendReplicaResponse struct {
 
 func (x *MendReplicaResponse) Reset() {
 	*x = MendReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[99]
+	mi := &file_tarn_v1_shares_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8067,7 @@ func (x *MendReplicaResponse) String() string {
 func (*MendReplicaResponse) ProtoMessage() {}
 
 func (x *MendReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[99]
+	mi := &file_tarn_v1_shares_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8080,7 @@ func (x *MendReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendReplicaResponse.ProtoReflect.Descriptor instead.
 func (*MendReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{99}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *MendReplicaResponse) GetNames() []string {
@@ -8173,7 +8240,10 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1b\n" +
 	"\tonly_host\x18\x02 \x01(\tR\bonlyHost\x12!\n" +
 	"\ffrom_dataset\x18\x03 \x01(\tR\vfromDataset\x124\n" +
-	"\bmax_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xc6\x01\n" +
+	"\bmax_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"a\n" +
+	"\x11EncryptionPreview\x126\n" +
+	"\vunencrypted\x18\x01 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x12\x14\n" +
+	"\x05below\x18\x02 \x01(\tR\x05below\"\xc6\x01\n" +
 	"\rManagePreview\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
@@ -8411,7 +8481,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
 	"\fabsent_pools\x18\x03 \x03(\tR\vabsentPools\x123\n" +
-	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\x91\a\n" +
+	"\averdict\x18\xa6\x04 \x01(\x0e2\x18.tarn.v1.RecoveryVerdictR\averdict\"\xb7\a\n" +
 	"\x0eRecoveredShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -8437,7 +8507,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\voff_instant\x18\xf7\x04 \x01(\bR\n" +
 	"offInstant\x126\n" +
 	"\fnewer_copies\x18\x9c\x04 \x03(\v2\x12.tarn.v1.NewerCopyR\vnewerCopies\x12*\n" +
-	"\x10loses_encryption\x18\x9d\x04 \x01(\bR\x0flosesEncryption\x1aU\n" +
+	"\x10loses_encryption\x18\x9d\x04 \x01(\bR\x0flosesEncryption\x12$\n" +
+	"\rdropped_specs\x18\xf8\x05 \x03(\tR\fdroppedSpecs\x1aU\n" +
 	"\rRecordedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x05value\x18\x02 \x01(\v2\x18.tarn.v1.RecordedDatasetR\x05value:\x028\x01\"\xa1\x01\n" +
@@ -8772,7 +8843,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eCONDITION_BUSY\x10\x03\x12\x15\n" +
 	"\x11CONDITION_UNKNOWN\x10\x04\x12\x15\n" +
 	"\x11CONDITION_WARNING\x10\x05\x12\x16\n" +
-	"\x12CONDITION_CRITICAL\x10\x06*\x90\x02\n" +
+	"\x12CONDITION_CRITICAL\x10\x06*\xb4\x02\n" +
 	"\x0fRecoveryVerdict\x12 \n" +
 	"\x1cRECOVERY_VERDICT_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19RECOVERY_VERDICT_COMPLETE\x10\x01\x12\x1d\n" +
@@ -8781,7 +8852,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x1aRECOVERY_VERDICT_ELSEWHERE\x10\x04\x12\x1c\n" +
 	"\x18RECOVERY_VERDICT_NOTHING\x10\x05\x12\x1f\n" +
 	"\x1bRECOVERY_VERDICT_UNLABELLED\x10\x06\x12 \n" +
-	"\x1cRECOVERY_VERDICT_OFF_INSTANT\x10\a*\x8e\x01\n" +
+	"\x1cRECOVERY_VERDICT_OFF_INSTANT\x10\a\x12\"\n" +
+	"\x1eRECOVERY_VERDICT_DROPPED_SPECS\x10\b*\x8e\x01\n" +
 	"\fRecoveryKind\x12\x1d\n" +
 	"\x19RECOVERY_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RECOVERY_KIND_LOST\x10\x01\x12\x17\n" +
@@ -8813,7 +8885,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x10AddProjectAccess\x12\x1d.tarn.v1.ProjectAccessRequest\x1a\x12.tarn.v1.ShareType\x12H\n" +
 	"\x13RemoveProjectAccess\x12\x1d.tarn.v1.ProjectAccessRequest\x1a\x12.tarn.v1.ShareType\x12f\n" +
 	"\x15ApplyShareTypePreview\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse\x12_\n" +
-	"\x0eApplyShareType\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse2\xdc\v\n" +
+	"\x0eApplyShareType\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse2\xaf\f\n" +
 	"\fShareService\x12:\n" +
 	"\vCreateShare\x12\x1b.tarn.v1.CreateShareRequest\x1a\x0e.tarn.v1.Share\x12/\n" +
 	"\bGetShare\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Share\x12E\n" +
@@ -8830,14 +8902,15 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x10SetShareMetadata\x12\x1b.tarn.v1.SetMetadataRequest\x1a\x0e.tarn.v1.Share\x12C\n" +
 	"\x12UnsetShareMetadata\x12\x1d.tarn.v1.UnsetMetadataRequest\x1a\x0e.tarn.v1.Share\x12:\n" +
 	"\vManageShare\x12\x1b.tarn.v1.ManageShareRequest\x1a\x0e.tarn.v1.Share\x12P\n" +
-	"\x12ManageSharePreview\x12\".tarn.v1.ManageSharePreviewRequest\x1a\x16.tarn.v1.ManagePreview\x12W\n" +
+	"\x12ManageSharePreview\x12\".tarn.v1.ManageSharePreviewRequest\x1a\x16.tarn.v1.ManagePreview\x12Q\n" +
+	"\x16PreviewShareEncryption\x12\x1b.tarn.v1.CreateShareRequest\x1a\x1a.tarn.v1.EncryptionPreview\x12W\n" +
 	"\x10ReplicateDataset\x12 .tarn.v1.ReplicateDatasetRequest\x1a!.tarn.v1.ReplicateDatasetResponse\x12>\n" +
 	"\rUnmanageShare\x12\x1d.tarn.v1.UnmanageShareRequest\x1a\x0e.tarn.v1.Share\x12?\n" +
 	"\x10ResetShareStatus\x12\x1b.tarn.v1.ResetStatusRequest\x1a\x0e.tarn.v1.Share\x12B\n" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\x8e\x12\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xe5\x12\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -8852,7 +8925,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\rResyncReplica\x12\x13.tarn.v1.GetRequest\x1a\x10.tarn.v1.Replica\x12C\n" +
 	"\x12ResetReplicaStatus\x12\x1b.tarn.v1.ResetStatusRequest\x1a\x10.tarn.v1.Replica\x12H\n" +
 	"\x11ResetReplicaState\x12!.tarn.v1.ResetReplicaStateRequest\x1a\x10.tarn.v1.Replica\x12>\n" +
-	"\rDeleteReplica\x12\x1d.tarn.v1.DeleteReplicaRequest\x1a\x0e.tarn.v1.Empty\x12T\n" +
+	"\rDeleteReplica\x12\x1d.tarn.v1.DeleteReplicaRequest\x1a\x0e.tarn.v1.Empty\x12U\n" +
+	"\x18PreviewReplicaEncryption\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x1a.tarn.v1.EncryptionPreview\x12T\n" +
 	"\x14ManageReplicaPreview\x12$.tarn.v1.ManageReplicaPreviewRequest\x1a\x16.tarn.v1.ManagePreview\x12D\n" +
 	"\x0fUnmanageReplica\x12\x1f.tarn.v1.UnmanageReplicaRequest\x1a\x10.tarn.v1.Replica\x12C\n" +
 	"\x12SetReplicaMetadata\x12\x1b.tarn.v1.SetMetadataRequest\x1a\x10.tarn.v1.Replica\x12G\n" +
@@ -8924,7 +8998,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -8944,466 +9018,473 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*ManageShareRequest)(nil),            // 15: tarn.v1.ManageShareRequest
 	(*ManageSharePreviewRequest)(nil),     // 16: tarn.v1.ManageSharePreviewRequest
 	(*ManageReplicaPreviewRequest)(nil),   // 17: tarn.v1.ManageReplicaPreviewRequest
-	(*ManagePreview)(nil),                 // 18: tarn.v1.ManagePreview
-	(*ReplicateDatasetRequest)(nil),       // 19: tarn.v1.ReplicateDatasetRequest
-	(*ReplicateDatasetResponse)(nil),      // 20: tarn.v1.ReplicateDatasetResponse
-	(*ReplicatePlan)(nil),                 // 21: tarn.v1.ReplicatePlan
-	(*UnmanageShareRequest)(nil),          // 22: tarn.v1.UnmanageShareRequest
-	(*ListSharesRequest)(nil),             // 23: tarn.v1.ListSharesRequest
-	(*ListSharesResponse)(nil),            // 24: tarn.v1.ListSharesResponse
-	(*ConditionCount)(nil),                // 25: tarn.v1.ConditionCount
-	(*UpdateShareRequest)(nil),            // 26: tarn.v1.UpdateShareRequest
-	(*SetShareSpecsRequest)(nil),          // 27: tarn.v1.SetShareSpecsRequest
-	(*SetShareSpecsResponse)(nil),         // 28: tarn.v1.SetShareSpecsResponse
-	(*ShareSpecsChange)(nil),              // 29: tarn.v1.ShareSpecsChange
-	(*SpecChange)(nil),                    // 30: tarn.v1.SpecChange
-	(*UnmetPromise)(nil),                  // 31: tarn.v1.UnmetPromise
-	(*ApplyShareTypePreviewRequest)(nil),  // 32: tarn.v1.ApplyShareTypePreviewRequest
-	(*ApplyShareTypePreviewResponse)(nil), // 33: tarn.v1.ApplyShareTypePreviewResponse
-	(*DeleteShareRequest)(nil),            // 34: tarn.v1.DeleteShareRequest
-	(*SoftDeleteShareRequest)(nil),        // 35: tarn.v1.SoftDeleteShareRequest
-	(*RevertShareRequest)(nil),            // 36: tarn.v1.RevertShareRequest
-	(*ResizeShareRequest)(nil),            // 37: tarn.v1.ResizeShareRequest
-	(*AcknowledgeLossRequest)(nil),        // 38: tarn.v1.AcknowledgeLossRequest
-	(*SetMetadataRequest)(nil),            // 39: tarn.v1.SetMetadataRequest
-	(*UnsetMetadataRequest)(nil),          // 40: tarn.v1.UnsetMetadataRequest
-	(*ResetStatusRequest)(nil),            // 41: tarn.v1.ResetStatusRequest
-	(*ResetReplicaStateRequest)(nil),      // 42: tarn.v1.ResetReplicaStateRequest
-	(*ListExportLocationsResponse)(nil),   // 43: tarn.v1.ListExportLocationsResponse
-	(*CreateReplicaRequest)(nil),          // 44: tarn.v1.CreateReplicaRequest
-	(*SetReplicaOffsiteRequest)(nil),      // 45: tarn.v1.SetReplicaOffsiteRequest
-	(*RecoverReplicaRequest)(nil),         // 46: tarn.v1.RecoverReplicaRequest
-	(*RecoverSharesRequest)(nil),          // 47: tarn.v1.RecoverSharesRequest
-	(*Recovery)(nil),                      // 48: tarn.v1.Recovery
-	(*RecoveredShare)(nil),                // 49: tarn.v1.RecoveredShare
-	(*NewerCopy)(nil),                     // 50: tarn.v1.NewerCopy
-	(*RecoveredDataset)(nil),              // 51: tarn.v1.RecoveredDataset
-	(*LeftCopy)(nil),                      // 52: tarn.v1.LeftCopy
-	(*SetReplicaKeepRequest)(nil),         // 53: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 54: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 55: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 56: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 57: tarn.v1.PromoteReplicaResponse
-	(*PromotionPreview)(nil),              // 58: tarn.v1.PromotionPreview
-	(*GetPromotionRequest)(nil),           // 59: tarn.v1.GetPromotionRequest
-	(*ListPromotionsRequest)(nil),         // 60: tarn.v1.ListPromotionsRequest
-	(*ListPromotionsResponse)(nil),        // 61: tarn.v1.ListPromotionsResponse
-	(*CancelPromotionRequest)(nil),        // 62: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 63: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 64: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 65: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 66: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 67: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 68: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 69: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 70: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 71: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 72: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 73: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 74: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 75: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 76: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 77: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 78: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 79: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 80: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 81: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 82: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 83: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 84: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 85: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 86: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 87: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 88: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 89: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 90: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 91: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 92: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 93: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 94: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 95: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 96: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 97: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 98: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 99: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 100: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 101: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 102: tarn.v1.PurgeDivergentCopyRequest
-	(*MendReplicaRequest)(nil),            // 103: tarn.v1.MendReplicaRequest
-	(*MendReplicaResponse)(nil),           // 104: tarn.v1.MendReplicaResponse
-	nil,                                   // 105: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 106: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 107: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 108: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 109: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 110: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 111: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 112: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 113: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 114: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 115: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 116: tarn.v1.RecoveredShare.RecordedEntry
-	nil,                                   // 117: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 118: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 119: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 120: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 121: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 122: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 123: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 124: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 125: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 126: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 127: tarn.v1.BaseFinding
-	(*ClientAccess)(nil),                  // 128: tarn.v1.ClientAccess
-	(*Share)(nil),                         // 129: tarn.v1.Share
-	(*AccessRule)(nil),                    // 130: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 131: tarn.v1.Replica
-	(*AccessPlan)(nil),                    // 132: tarn.v1.AccessPlan
-	(*ForeignExport)(nil),                 // 133: tarn.v1.ForeignExport
-	(Status)(0),                           // 134: tarn.v1.Status
-	(*FieldViolation)(nil),                // 135: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 136: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 137: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 138: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 139: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 140: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 141: tarn.v1.OwnerSilent
-	(*BindMount)(nil),                     // 142: tarn.v1.BindMount
-	(*Promotion)(nil),                     // 143: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 144: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 145: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 146: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 147: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 148: tarn.v1.LockAction
-	(*Lock)(nil),                          // 149: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 150: tarn.v1.UserMessage
-	(*Host)(nil),                          // 151: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 152: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 153: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 154: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 155: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 156: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 157: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 158: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 159: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 160: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 161: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 162: tarn.v1.DivergentDetail
+	(*EncryptionPreview)(nil),             // 18: tarn.v1.EncryptionPreview
+	(*ManagePreview)(nil),                 // 19: tarn.v1.ManagePreview
+	(*ReplicateDatasetRequest)(nil),       // 20: tarn.v1.ReplicateDatasetRequest
+	(*ReplicateDatasetResponse)(nil),      // 21: tarn.v1.ReplicateDatasetResponse
+	(*ReplicatePlan)(nil),                 // 22: tarn.v1.ReplicatePlan
+	(*UnmanageShareRequest)(nil),          // 23: tarn.v1.UnmanageShareRequest
+	(*ListSharesRequest)(nil),             // 24: tarn.v1.ListSharesRequest
+	(*ListSharesResponse)(nil),            // 25: tarn.v1.ListSharesResponse
+	(*ConditionCount)(nil),                // 26: tarn.v1.ConditionCount
+	(*UpdateShareRequest)(nil),            // 27: tarn.v1.UpdateShareRequest
+	(*SetShareSpecsRequest)(nil),          // 28: tarn.v1.SetShareSpecsRequest
+	(*SetShareSpecsResponse)(nil),         // 29: tarn.v1.SetShareSpecsResponse
+	(*ShareSpecsChange)(nil),              // 30: tarn.v1.ShareSpecsChange
+	(*SpecChange)(nil),                    // 31: tarn.v1.SpecChange
+	(*UnmetPromise)(nil),                  // 32: tarn.v1.UnmetPromise
+	(*ApplyShareTypePreviewRequest)(nil),  // 33: tarn.v1.ApplyShareTypePreviewRequest
+	(*ApplyShareTypePreviewResponse)(nil), // 34: tarn.v1.ApplyShareTypePreviewResponse
+	(*DeleteShareRequest)(nil),            // 35: tarn.v1.DeleteShareRequest
+	(*SoftDeleteShareRequest)(nil),        // 36: tarn.v1.SoftDeleteShareRequest
+	(*RevertShareRequest)(nil),            // 37: tarn.v1.RevertShareRequest
+	(*ResizeShareRequest)(nil),            // 38: tarn.v1.ResizeShareRequest
+	(*AcknowledgeLossRequest)(nil),        // 39: tarn.v1.AcknowledgeLossRequest
+	(*SetMetadataRequest)(nil),            // 40: tarn.v1.SetMetadataRequest
+	(*UnsetMetadataRequest)(nil),          // 41: tarn.v1.UnsetMetadataRequest
+	(*ResetStatusRequest)(nil),            // 42: tarn.v1.ResetStatusRequest
+	(*ResetReplicaStateRequest)(nil),      // 43: tarn.v1.ResetReplicaStateRequest
+	(*ListExportLocationsResponse)(nil),   // 44: tarn.v1.ListExportLocationsResponse
+	(*CreateReplicaRequest)(nil),          // 45: tarn.v1.CreateReplicaRequest
+	(*SetReplicaOffsiteRequest)(nil),      // 46: tarn.v1.SetReplicaOffsiteRequest
+	(*RecoverReplicaRequest)(nil),         // 47: tarn.v1.RecoverReplicaRequest
+	(*RecoverSharesRequest)(nil),          // 48: tarn.v1.RecoverSharesRequest
+	(*Recovery)(nil),                      // 49: tarn.v1.Recovery
+	(*RecoveredShare)(nil),                // 50: tarn.v1.RecoveredShare
+	(*NewerCopy)(nil),                     // 51: tarn.v1.NewerCopy
+	(*RecoveredDataset)(nil),              // 52: tarn.v1.RecoveredDataset
+	(*LeftCopy)(nil),                      // 53: tarn.v1.LeftCopy
+	(*SetReplicaKeepRequest)(nil),         // 54: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 55: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 56: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 57: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 58: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 59: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 60: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 61: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 62: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 63: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 64: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 65: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 66: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 67: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 68: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 69: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 70: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 71: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 72: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 73: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 74: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 75: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 76: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 77: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 78: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 79: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 80: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 81: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 82: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 83: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 84: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 85: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 86: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 87: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 88: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 89: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 90: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 91: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 92: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 93: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 94: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 95: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 96: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 97: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 98: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 99: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 100: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 101: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 102: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 103: tarn.v1.PurgeDivergentCopyRequest
+	(*MendReplicaRequest)(nil),            // 104: tarn.v1.MendReplicaRequest
+	(*MendReplicaResponse)(nil),           // 105: tarn.v1.MendReplicaResponse
+	nil,                                   // 106: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 107: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 108: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 109: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 110: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 111: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 112: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 113: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 114: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 115: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 116: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 117: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 118: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 119: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 120: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 121: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 122: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 123: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 124: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 125: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 126: google.protobuf.Duration
+	(Unencrypted)(0),                      // 127: tarn.v1.Unencrypted
+	(*ManageFinding)(nil),                 // 128: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 129: tarn.v1.BaseFinding
+	(*ClientAccess)(nil),                  // 130: tarn.v1.ClientAccess
+	(*Share)(nil),                         // 131: tarn.v1.Share
+	(*AccessRule)(nil),                    // 132: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 133: tarn.v1.Replica
+	(*AccessPlan)(nil),                    // 134: tarn.v1.AccessPlan
+	(*ForeignExport)(nil),                 // 135: tarn.v1.ForeignExport
+	(Status)(0),                           // 136: tarn.v1.Status
+	(*FieldViolation)(nil),                // 137: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 138: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 139: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 140: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 141: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 142: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 143: tarn.v1.OwnerSilent
+	(*BindMount)(nil),                     // 144: tarn.v1.BindMount
+	(*Promotion)(nil),                     // 145: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 146: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 147: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 148: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 149: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 150: tarn.v1.LockAction
+	(*Lock)(nil),                          // 151: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 152: tarn.v1.UserMessage
+	(*Host)(nil),                          // 153: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 154: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 155: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 156: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 157: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 158: tarn.v1.UnknownReplica
+	(*RecordedDataset)(nil),               // 159: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 160: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 161: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 162: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 163: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 164: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	105, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	106, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	121, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	106, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	107, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	108, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	122, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	109, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	123, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	110, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	124, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	122, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	107, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	108, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	109, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	123, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	110, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	124, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	111, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	125, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
 	15,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	125, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	111, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	125, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	126, // 16: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	127, // 17: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	126, // 18: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	125, // 19: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	128, // 20: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
-	19,  // 21: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	21,  // 22: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	129, // 23: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	130, // 24: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	131, // 25: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	18,  // 26: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	132, // 27: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
-	133, // 28: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
-	0,   // 29: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	134, // 30: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	112, // 31: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	129, // 32: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	25,  // 33: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 34: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	113, // 35: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	129, // 36: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	29,  // 37: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	30,  // 38: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	135, // 39: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	31,  // 40: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 41: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	29,  // 42: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	122, // 43: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	114, // 44: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	134, // 45: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	136, // 46: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	137, // 47: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	115, // 48: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	138, // 49: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	138, // 50: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	122, // 51: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
-	49,  // 52: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	52,  // 53: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 54: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
-	3,   // 55: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	122, // 56: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	116, // 57: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	122, // 58: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	51,  // 59: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	50,  // 60: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
-	122, // 61: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
-	139, // 62: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	4,   // 63: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	122, // 64: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 65: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	136, // 66: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	134, // 67: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	131, // 68: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	140, // 69: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	125, // 70: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	131, // 71: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	141, // 72: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	140, // 73: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	142, // 74: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
-	0,   // 75: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 76: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	143, // 77: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	117, // 78: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	122, // 79: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	118, // 80: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 81: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	134, // 82: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	144, // 83: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	145, // 84: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 85: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	146, // 86: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	147, // 87: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	119, // 88: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	148, // 89: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	148, // 90: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 91: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	149, // 92: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	148, // 93: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 94: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 95: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	147, // 96: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	145, // 97: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	120, // 98: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 99: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	150, // 100: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	125, // 101: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 102: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	122, // 103: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	129, // 104: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	131, // 105: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	144, // 106: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	150, // 107: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	151, // 108: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	125, // 109: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	91,  // 110: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	125, // 111: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	136, // 112: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	152, // 113: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	122, // 114: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	125, // 115: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	153, // 116: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	94,  // 117: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	154, // 118: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 119: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	155, // 120: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 121: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	156, // 122: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	125, // 123: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	157, // 124: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	158, // 125: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	7,   // 126: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	6,   // 127: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	8,   // 128: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	10,  // 129: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	6,   // 130: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	11,  // 131: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	12,  // 132: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	13,  // 133: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	13,  // 134: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	32,  // 135: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	32,  // 136: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	14,  // 137: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	6,   // 138: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	23,  // 139: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	26,  // 140: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	27,  // 141: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	34,  // 142: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	35,  // 143: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	6,   // 144: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	36,  // 145: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	37,  // 146: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	37,  // 147: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	39,  // 148: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	40,  // 149: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	15,  // 150: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	16,  // 151: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	19,  // 152: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	22,  // 153: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	41,  // 154: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	38,  // 155: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	6,   // 156: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	89,  // 157: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	92,  // 158: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	44,  // 159: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	6,   // 160: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	54,  // 161: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	56,  // 162: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	6,   // 163: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	56,  // 164: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
-	59,  // 165: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	60,  // 166: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	62,  // 167: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	6,   // 168: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	41,  // 169: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	42,  // 170: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	63,  // 171: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	17,  // 172: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	64,  // 173: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	39,  // 174: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	40,  // 175: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	53,  // 176: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	45,  // 177: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	46,  // 178: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	47,  // 179: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	103, // 180: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	159, // 181: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	6,   // 182: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	95,  // 183: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	101, // 184: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	102, // 185: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	97,  // 186: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	99,  // 187: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	99,  // 188: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	100, // 189: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	65,  // 190: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	6,   // 191: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	68,  // 192: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	70,  // 193: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	71,  // 194: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	66,  // 195: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	67,  // 196: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	41,  // 197: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	6,   // 198: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	72,  // 199: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	74,  // 200: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	6,   // 201: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	79,  // 202: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	81,  // 203: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	6,   // 204: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	75,  // 205: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	6,   // 206: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	76,  // 207: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	78,  // 208: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	6,   // 209: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	82,  // 210: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	160, // 211: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	82,  // 212: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	6,   // 213: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	84,  // 214: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	6,   // 215: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	86,  // 216: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	121, // 217: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	121, // 218: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	9,   // 219: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	121, // 220: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	5,   // 221: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	121, // 222: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	121, // 223: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	121, // 224: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	121, // 225: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	33,  // 226: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	33,  // 227: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	129, // 228: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	129, // 229: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	24,  // 230: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	129, // 231: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	28,  // 232: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	5,   // 233: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	129, // 234: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	129, // 235: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	129, // 236: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	129, // 237: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	129, // 238: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	129, // 239: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	129, // 240: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	129, // 241: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	18,  // 242: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	20,  // 243: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	129, // 244: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	129, // 245: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	129, // 246: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	43,  // 247: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	90,  // 248: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	93,  // 249: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	131, // 250: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	131, // 251: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	55,  // 252: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	57,  // 253: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	58,  // 254: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	5,   // 255: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
-	143, // 256: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	61,  // 257: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	131, // 258: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	131, // 259: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	131, // 260: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	131, // 261: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	5,   // 262: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	18,  // 263: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	131, // 264: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	131, // 265: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	131, // 266: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	131, // 267: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	131, // 268: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	131, // 269: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	48,  // 270: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	104, // 271: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	161, // 272: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	43,  // 273: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	96,  // 274: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	162, // 275: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	155, // 276: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	98,  // 277: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	131, // 278: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	129, // 279: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	156, // 280: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	144, // 281: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	144, // 282: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	69,  // 283: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	144, // 284: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	5,   // 285: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	144, // 286: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	144, // 287: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	144, // 288: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	146, // 289: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	73,  // 290: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	130, // 291: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	130, // 292: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	80,  // 293: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	130, // 294: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	5,   // 295: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	149, // 296: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	149, // 297: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	77,  // 298: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	149, // 299: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	5,   // 300: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	83,  // 301: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	83,  // 302: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	5,   // 303: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	150, // 304: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	85,  // 305: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	5,   // 306: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	87,  // 307: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	217, // [217:308] is the sub-list for method output_type
-	126, // [126:217] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	126, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	112, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	126, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	127, // 16: tarn.v1.EncryptionPreview.unencrypted:type_name -> tarn.v1.Unencrypted
+	128, // 17: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	129, // 18: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	128, // 19: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	126, // 20: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	130, // 21: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
+	20,  // 22: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	22,  // 23: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	131, // 24: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	132, // 25: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	133, // 26: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	19,  // 27: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	134, // 28: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
+	135, // 29: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
+	0,   // 30: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	136, // 31: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	113, // 32: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	131, // 33: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	26,  // 34: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 35: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	114, // 36: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	131, // 37: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	30,  // 38: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	31,  // 39: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	137, // 40: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	32,  // 41: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 42: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	30,  // 43: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	123, // 44: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	115, // 45: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	136, // 46: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	138, // 47: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	139, // 48: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	116, // 49: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	140, // 50: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	140, // 51: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	123, // 52: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	50,  // 53: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	53,  // 54: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 55: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
+	3,   // 56: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	123, // 57: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	117, // 58: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	123, // 59: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	52,  // 60: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	51,  // 61: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	123, // 62: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	141, // 63: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	4,   // 64: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	123, // 65: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 66: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 67: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	136, // 68: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	133, // 69: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	142, // 70: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	126, // 71: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	133, // 72: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	143, // 73: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	142, // 74: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	144, // 75: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
+	0,   // 76: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 77: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	145, // 78: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	118, // 79: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	123, // 80: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	119, // 81: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 82: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	136, // 83: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	146, // 84: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	147, // 85: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 86: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	148, // 87: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	149, // 88: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	120, // 89: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	150, // 90: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	150, // 91: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 92: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	151, // 93: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	150, // 94: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 95: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	132, // 96: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	149, // 97: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	147, // 98: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	121, // 99: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 100: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	152, // 101: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	126, // 102: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	89,  // 103: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	123, // 104: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	131, // 105: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	133, // 106: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	146, // 107: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	152, // 108: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	153, // 109: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	126, // 110: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	92,  // 111: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	126, // 112: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	138, // 113: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	154, // 114: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	123, // 115: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	126, // 116: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	155, // 117: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	95,  // 118: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	156, // 119: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 120: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	157, // 121: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 122: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	158, // 123: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	126, // 124: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	159, // 125: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	160, // 126: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	7,   // 127: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	6,   // 128: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	8,   // 129: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	10,  // 130: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	6,   // 131: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	11,  // 132: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	12,  // 133: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	13,  // 134: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	13,  // 135: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	33,  // 136: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	33,  // 137: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	14,  // 138: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	6,   // 139: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	24,  // 140: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	27,  // 141: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	28,  // 142: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	35,  // 143: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	36,  // 144: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	6,   // 145: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	37,  // 146: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	38,  // 147: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 148: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	40,  // 149: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	41,  // 150: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	15,  // 151: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	16,  // 152: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	14,  // 153: tarn.v1.ShareService.PreviewShareEncryption:input_type -> tarn.v1.CreateShareRequest
+	20,  // 154: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	23,  // 155: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	42,  // 156: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	39,  // 157: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	6,   // 158: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	90,  // 159: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	93,  // 160: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	45,  // 161: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	6,   // 162: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	55,  // 163: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	57,  // 164: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	6,   // 165: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	57,  // 166: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
+	60,  // 167: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	61,  // 168: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	63,  // 169: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	6,   // 170: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	42,  // 171: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	43,  // 172: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	64,  // 173: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	45,  // 174: tarn.v1.ReplicaService.PreviewReplicaEncryption:input_type -> tarn.v1.CreateReplicaRequest
+	17,  // 175: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	65,  // 176: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	40,  // 177: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	41,  // 178: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	54,  // 179: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	46,  // 180: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	47,  // 181: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	48,  // 182: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	104, // 183: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	161, // 184: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 185: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	96,  // 186: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	102, // 187: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	103, // 188: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	98,  // 189: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	100, // 190: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 191: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	101, // 192: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	66,  // 193: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 194: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	69,  // 195: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	71,  // 196: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	72,  // 197: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	67,  // 198: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	68,  // 199: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	42,  // 200: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 201: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	73,  // 202: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	75,  // 203: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 204: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	80,  // 205: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	82,  // 206: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 207: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	76,  // 208: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 209: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	77,  // 210: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	79,  // 211: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 212: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	83,  // 213: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	162, // 214: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	83,  // 215: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 216: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	85,  // 217: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 218: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	87,  // 219: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	122, // 220: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	122, // 221: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 222: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	122, // 223: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 224: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	122, // 225: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	122, // 226: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	122, // 227: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	122, // 228: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	34,  // 229: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	34,  // 230: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	131, // 231: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	131, // 232: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	25,  // 233: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	131, // 234: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	29,  // 235: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 236: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	131, // 237: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	131, // 238: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	131, // 239: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	131, // 240: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	131, // 241: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	131, // 242: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	131, // 243: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	131, // 244: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	19,  // 245: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	18,  // 246: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
+	21,  // 247: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	131, // 248: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	131, // 249: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	131, // 250: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	44,  // 251: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	91,  // 252: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	94,  // 253: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	133, // 254: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	133, // 255: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	56,  // 256: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	58,  // 257: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	59,  // 258: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 259: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	145, // 260: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	62,  // 261: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	133, // 262: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	133, // 263: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	133, // 264: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	133, // 265: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 266: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 267: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
+	19,  // 268: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	133, // 269: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	133, // 270: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	133, // 271: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	133, // 272: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	133, // 273: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	133, // 274: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	49,  // 275: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	105, // 276: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	163, // 277: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	44,  // 278: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	97,  // 279: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	164, // 280: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	157, // 281: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	99,  // 282: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	133, // 283: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	131, // 284: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	158, // 285: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	146, // 286: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	146, // 287: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	70,  // 288: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	146, // 289: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 290: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	146, // 291: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	146, // 292: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	146, // 293: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	148, // 294: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	74,  // 295: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	132, // 296: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	132, // 297: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	81,  // 298: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	132, // 299: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 300: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	151, // 301: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	151, // 302: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	78,  // 303: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	151, // 304: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 305: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	84,  // 306: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	84,  // 307: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 308: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	152, // 309: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	86,  // 310: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 311: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	88,  // 312: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	220, // [220:313] is the sub-list for method output_type
+	127, // [127:220] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -9415,24 +9496,24 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[21].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[65].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[73].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[83].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[22].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[66].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[74].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[84].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[84].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[85].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   116,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -819,6 +819,58 @@ func (WriteState) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
+// Unencrypted says why a person would expect an unencrypted replica to be encrypted.
+type Unencrypted int32
+
+const (
+	Unencrypted_UNENCRYPTED_UNSPECIFIED Unencrypted = 0
+	// Its data come from an encrypted pool.
+	Unencrypted_UNENCRYPTED_FROM_ENCRYPTED_POOL Unencrypted = 1
+	// It lies below an encrypted dataset.
+	Unencrypted_UNENCRYPTED_BELOW_ENCRYPTED Unencrypted = 2
+)
+
+// Enum value maps for Unencrypted.
+var (
+	Unencrypted_name = map[int32]string{
+		0: "UNENCRYPTED_UNSPECIFIED",
+		1: "UNENCRYPTED_FROM_ENCRYPTED_POOL",
+		2: "UNENCRYPTED_BELOW_ENCRYPTED",
+	}
+	Unencrypted_value = map[string]int32{
+		"UNENCRYPTED_UNSPECIFIED":         0,
+		"UNENCRYPTED_FROM_ENCRYPTED_POOL": 1,
+		"UNENCRYPTED_BELOW_ENCRYPTED":     2,
+	}
+)
+
+func (x Unencrypted) Enum() *Unencrypted {
+	p := new(Unencrypted)
+	*p = x
+	return p
+}
+
+func (x Unencrypted) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Unencrypted) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
+}
+
+func (Unencrypted) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[12]
+}
+
+func (x Unencrypted) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Unencrypted.Descriptor instead.
+func (Unencrypted) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+}
+
 // KeyState says whether a host has the key of an encrypted replica. The control plane
 // never sees a key.
 type KeyState int32
@@ -857,11 +909,11 @@ func (x KeyState) String() string {
 }
 
 func (KeyState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
 }
 
 func (KeyState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[12]
+	return &file_tarn_v1_types_proto_enumTypes[13]
 }
 
 func (x KeyState) Number() protoreflect.EnumNumber {
@@ -870,7 +922,7 @@ func (x KeyState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use KeyState.Descriptor instead.
 func (KeyState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 // ReplicaErrorCode classifies a storage or replication failure.
@@ -972,11 +1024,11 @@ func (x ReplicaErrorCode) String() string {
 }
 
 func (ReplicaErrorCode) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
 }
 
 func (ReplicaErrorCode) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[13]
+	return &file_tarn_v1_types_proto_enumTypes[14]
 }
 
 func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
@@ -985,7 +1037,7 @@ func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaErrorCode.Descriptor instead.
 func (ReplicaErrorCode) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 // RetentionReason is why retention keeps a snapshot.
@@ -1080,11 +1132,11 @@ func (x RetentionReason) String() string {
 }
 
 func (RetentionReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
 }
 
 func (RetentionReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[14]
+	return &file_tarn_v1_types_proto_enumTypes[15]
 }
 
 func (x RetentionReason) Number() protoreflect.EnumNumber {
@@ -1093,7 +1145,7 @@ func (x RetentionReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RetentionReason.Descriptor instead.
 func (RetentionReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 // DivergentReason says why a dataset was put aside.
@@ -1152,11 +1204,11 @@ func (x DivergentReason) String() string {
 }
 
 func (DivergentReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
 }
 
 func (DivergentReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[15]
+	return &file_tarn_v1_types_proto_enumTypes[16]
 }
 
 func (x DivergentReason) Number() protoreflect.EnumNumber {
@@ -1165,7 +1217,7 @@ func (x DivergentReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DivergentReason.Descriptor instead.
 func (DivergentReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 type AccessLevel int32
@@ -1201,11 +1253,11 @@ func (x AccessLevel) String() string {
 }
 
 func (AccessLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
 }
 
 func (AccessLevel) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[16]
+	return &file_tarn_v1_types_proto_enumTypes[17]
 }
 
 func (x AccessLevel) Number() protoreflect.EnumNumber {
@@ -1214,7 +1266,7 @@ func (x AccessLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessLevel.Descriptor instead.
 func (AccessLevel) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 type AccessRuleState int32
@@ -1268,11 +1320,11 @@ func (x AccessRuleState) String() string {
 }
 
 func (AccessRuleState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
 }
 
 func (AccessRuleState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[17]
+	return &file_tarn_v1_types_proto_enumTypes[18]
 }
 
 func (x AccessRuleState) Number() protoreflect.EnumNumber {
@@ -1281,7 +1333,7 @@ func (x AccessRuleState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRuleState.Descriptor instead.
 func (AccessRuleState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 type AccessRulesStatus int32
@@ -1320,11 +1372,11 @@ func (x AccessRulesStatus) String() string {
 }
 
 func (AccessRulesStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
 }
 
 func (AccessRulesStatus) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[18]
+	return &file_tarn_v1_types_proto_enumTypes[19]
 }
 
 func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
@@ -1333,7 +1385,7 @@ func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRulesStatus.Descriptor instead.
 func (AccessRulesStatus) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 // Role tells a replica's agent how to treat the dataset.
@@ -1384,11 +1436,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[19]
+	return &file_tarn_v1_types_proto_enumTypes[20]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -1397,7 +1449,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 type HostState int32
@@ -1434,11 +1486,11 @@ func (x HostState) String() string {
 }
 
 func (HostState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
 }
 
 func (HostState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[20]
+	return &file_tarn_v1_types_proto_enumTypes[21]
 }
 
 func (x HostState) Number() protoreflect.EnumNumber {
@@ -1447,7 +1499,7 @@ func (x HostState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostState.Descriptor instead.
 func (HostState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 type HostAdminState int32
@@ -1488,11 +1540,11 @@ func (x HostAdminState) String() string {
 }
 
 func (HostAdminState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
 }
 
 func (HostAdminState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[21]
+	return &file_tarn_v1_types_proto_enumTypes[22]
 }
 
 func (x HostAdminState) Number() protoreflect.EnumNumber {
@@ -1501,7 +1553,7 @@ func (x HostAdminState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostAdminState.Descriptor instead.
 func (HostAdminState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 // FenceClass is the mechanism that enforces the end of a lease when the agent cannot.
@@ -1548,11 +1600,11 @@ func (x FenceClass) String() string {
 }
 
 func (FenceClass) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
 }
 
 func (FenceClass) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[22]
+	return &file_tarn_v1_types_proto_enumTypes[23]
 }
 
 func (x FenceClass) Number() protoreflect.EnumNumber {
@@ -1561,7 +1613,7 @@ func (x FenceClass) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FenceClass.Descriptor instead.
 func (FenceClass) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 // MissingProof is the proof that a forced promotion needs in addition to the silence of the owner's
@@ -1603,11 +1655,11 @@ func (x MissingProof) String() string {
 }
 
 func (MissingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[24].Descriptor()
 }
 
 func (MissingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[23]
+	return &file_tarn_v1_types_proto_enumTypes[24]
 }
 
 func (x MissingProof) Number() protoreflect.EnumNumber {
@@ -1616,7 +1668,7 @@ func (x MissingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MissingProof.Descriptor instead.
 func (MissingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 // LockAction is the action that a lock prevents.
@@ -1656,11 +1708,11 @@ func (x LockAction) String() string {
 }
 
 func (LockAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[24].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[25].Descriptor()
 }
 
 func (LockAction) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[24]
+	return &file_tarn_v1_types_proto_enumTypes[25]
 }
 
 func (x LockAction) Number() protoreflect.EnumNumber {
@@ -1669,7 +1721,7 @@ func (x LockAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LockAction.Descriptor instead.
 func (LockAction) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 // OnIsolation is an owner's behaviour while it cannot reach the control plane.
@@ -1711,11 +1763,11 @@ func (x OnIsolation) String() string {
 }
 
 func (OnIsolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[25].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[26].Descriptor()
 }
 
 func (OnIsolation) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[25]
+	return &file_tarn_v1_types_proto_enumTypes[26]
 }
 
 func (x OnIsolation) Number() protoreflect.EnumNumber {
@@ -1724,7 +1776,7 @@ func (x OnIsolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnIsolation.Descriptor instead.
 func (OnIsolation) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 type PromotionStepKind int32
@@ -1774,11 +1826,11 @@ func (x PromotionStepKind) String() string {
 }
 
 func (PromotionStepKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[26].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[27].Descriptor()
 }
 
 func (PromotionStepKind) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[26]
+	return &file_tarn_v1_types_proto_enumTypes[27]
 }
 
 func (x PromotionStepKind) Number() protoreflect.EnumNumber {
@@ -1787,7 +1839,7 @@ func (x PromotionStepKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromotionStepKind.Descriptor instead.
 func (PromotionStepKind) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 type PromotionOutcome int32
@@ -1828,11 +1880,11 @@ func (x PromotionOutcome) String() string {
 }
 
 func (PromotionOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[27].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[28].Descriptor()
 }
 
 func (PromotionOutcome) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[27]
+	return &file_tarn_v1_types_proto_enumTypes[28]
 }
 
 func (x PromotionOutcome) Number() protoreflect.EnumNumber {
@@ -1841,7 +1893,7 @@ func (x PromotionOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromotionOutcome.Descriptor instead.
 func (PromotionOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 type HeldOrderKind int32
@@ -1887,11 +1939,11 @@ func (x HeldOrderKind) String() string {
 }
 
 func (HeldOrderKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[28].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[29].Descriptor()
 }
 
 func (HeldOrderKind) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[28]
+	return &file_tarn_v1_types_proto_enumTypes[29]
 }
 
 func (x HeldOrderKind) Number() protoreflect.EnumNumber {
@@ -1900,7 +1952,7 @@ func (x HeldOrderKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HeldOrderKind.Descriptor instead.
 func (HeldOrderKind) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 // Where the permanent errors of a pool are. The highest value that applies counts.
@@ -1944,11 +1996,11 @@ func (x DataErrors) String() string {
 }
 
 func (DataErrors) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[29].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[30].Descriptor()
 }
 
 func (DataErrors) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[29]
+	return &file_tarn_v1_types_proto_enumTypes[30]
 }
 
 func (x DataErrors) Number() protoreflect.EnumNumber {
@@ -1957,7 +2009,7 @@ func (x DataErrors) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DataErrors.Descriptor instead.
 func (DataErrors) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 // LagReason says why a copy is behind. If several apply, the first counts.
@@ -2036,11 +2088,11 @@ func (x LagReason) String() string {
 }
 
 func (LagReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[30].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[31].Descriptor()
 }
 
 func (LagReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[30]
+	return &file_tarn_v1_types_proto_enumTypes[31]
 }
 
 func (x LagReason) Number() protoreflect.EnumNumber {
@@ -2049,7 +2101,7 @@ func (x LagReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagReason.Descriptor instead.
 func (LagReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 // DiskFault says why writes to a file system fail, or soon will.
@@ -2095,11 +2147,11 @@ func (x DiskFault) String() string {
 }
 
 func (DiskFault) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[31].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[32].Descriptor()
 }
 
 func (DiskFault) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[31]
+	return &file_tarn_v1_types_proto_enumTypes[32]
 }
 
 func (x DiskFault) Number() protoreflect.EnumNumber {
@@ -2108,7 +2160,7 @@ func (x DiskFault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskFault.Descriptor instead.
 func (DiskFault) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -4944,8 +4996,10 @@ type Replica struct {
 	QueuedPromotion *QueuedPromotion `protobuf:"bytes,482,opt,name=queued_promotion,json=queuedPromotion,proto3" json:"queued_promotion,omitempty"`
 	// Snapshots that were deleted while its host was down, and that it still has to remove.
 	MissedDeletions []*DeletedSnapshot `protobuf:"bytes,490,rep,name=missed_deletions,json=missedDeletions,proto3" json:"missed_deletions,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set once its host has reported that it is less encrypted than it seems.
+	Unencrypted   Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted" json:"unencrypted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -5340,6 +5394,13 @@ func (x *Replica) GetMissedDeletions() []*DeletedSnapshot {
 		return x.MissedDeletions
 	}
 	return nil
+}
+
+func (x *Replica) GetUnencrypted() Unencrypted {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return Unencrypted_UNENCRYPTED_UNSPECIFIED
 }
 
 // FormerKeep is a retention policy that has been replaced.
@@ -12693,7 +12754,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xbb\x12\n" +
+	"replicated\"\xf4\x12\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -12754,7 +12815,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rremoval_check\x18\xe0\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
 	"\x04pins\x18\xe1\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x12D\n" +
 	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x12D\n" +
-	"\x10missed_deletions\x18\xea\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x0fmissedDeletions\x1a;\n" +
+	"\x10missed_deletions\x18\xea\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x0fmissedDeletions\x127\n" +
+	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
@@ -13612,7 +13674,11 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x17WRITE_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13WRITE_STATE_SERVING\x10\x01\x12\x16\n" +
 	"\x12WRITE_STATE_LEASED\x10\x02\x12\x17\n" +
-	"\x13WRITE_STATE_EXPIRED\x10\x03*U\n" +
+	"\x13WRITE_STATE_EXPIRED\x10\x03*p\n" +
+	"\vUnencrypted\x12\x1b\n" +
+	"\x17UNENCRYPTED_UNSPECIFIED\x10\x00\x12#\n" +
+	"\x1fUNENCRYPTED_FROM_ENCRYPTED_POOL\x10\x01\x12\x1f\n" +
+	"\x1bUNENCRYPTED_BELOW_ENCRYPTED\x10\x02*U\n" +
 	"\bKeyState\x12\x19\n" +
 	"\x15KEY_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13KEY_STATE_AVAILABLE\x10\x01\x12\x15\n" +
@@ -13783,7 +13849,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 32)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
 var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
@@ -13798,389 +13864,391 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(FencingProof)(0),             // 9: tarn.v1.FencingProof
 	(WaitReason)(0),               // 10: tarn.v1.WaitReason
 	(WriteState)(0),               // 11: tarn.v1.WriteState
-	(KeyState)(0),                 // 12: tarn.v1.KeyState
-	(ReplicaErrorCode)(0),         // 13: tarn.v1.ReplicaErrorCode
-	(RetentionReason)(0),          // 14: tarn.v1.RetentionReason
-	(DivergentReason)(0),          // 15: tarn.v1.DivergentReason
-	(AccessLevel)(0),              // 16: tarn.v1.AccessLevel
-	(AccessRuleState)(0),          // 17: tarn.v1.AccessRuleState
-	(AccessRulesStatus)(0),        // 18: tarn.v1.AccessRulesStatus
-	(Role)(0),                     // 19: tarn.v1.Role
-	(HostState)(0),                // 20: tarn.v1.HostState
-	(HostAdminState)(0),           // 21: tarn.v1.HostAdminState
-	(FenceClass)(0),               // 22: tarn.v1.FenceClass
-	(MissingProof)(0),             // 23: tarn.v1.MissingProof
-	(LockAction)(0),               // 24: tarn.v1.LockAction
-	(OnIsolation)(0),              // 25: tarn.v1.OnIsolation
-	(PromotionStepKind)(0),        // 26: tarn.v1.PromotionStepKind
-	(PromotionOutcome)(0),         // 27: tarn.v1.PromotionOutcome
-	(HeldOrderKind)(0),            // 28: tarn.v1.HeldOrderKind
-	(DataErrors)(0),               // 29: tarn.v1.DataErrors
-	(LagReason)(0),                // 30: tarn.v1.LagReason
-	(DiskFault)(0),                // 31: tarn.v1.DiskFault
-	(*ShareType)(nil),             // 32: tarn.v1.ShareType
-	(*Share)(nil),                 // 33: tarn.v1.Share
-	(*WantedCopy)(nil),            // 34: tarn.v1.WantedCopy
-	(*Mirror)(nil),                // 35: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 36: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 37: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 38: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 39: tarn.v1.HistoryExtent
-	(*StateList)(nil),             // 40: tarn.v1.StateList
-	(*HistoryState)(nil),          // 41: tarn.v1.HistoryState
-	(*Serving)(nil),               // 42: tarn.v1.Serving
-	(*Fencing)(nil),               // 43: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 44: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 45: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 46: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 47: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 48: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 49: tarn.v1.Consent
-	(*LossReport)(nil),            // 50: tarn.v1.LossReport
-	(*Loss)(nil),                  // 51: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 52: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 53: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 54: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 55: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 56: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 57: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 58: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 59: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 60: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 61: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 62: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 63: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 64: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 65: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 66: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 67: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 68: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 69: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 70: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 71: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 72: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 73: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 74: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 75: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 76: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 77: tarn.v1.Host
-	(*SignOfLife)(nil),            // 78: tarn.v1.SignOfLife
-	(*DrainTarget)(nil),           // 79: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 80: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 81: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 82: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 83: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 84: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 85: tarn.v1.UserMessage
-	(*DiscardedRecord)(nil),       // 86: tarn.v1.DiscardedRecord
-	(*DiscardedKeep)(nil),         // 87: tarn.v1.DiscardedKeep
-	(*FieldViolation)(nil),        // 88: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 89: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 90: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 91: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 92: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 93: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 94: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 95: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 96: tarn.v1.AuditLink
-	(*User)(nil),                  // 97: tarn.v1.User
-	(*Lock)(nil),                  // 98: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 99: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 100: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 101: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 102: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 103: tarn.v1.NextStep
-	(*Tree)(nil),                  // 104: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 105: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 106: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 107: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 108: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 109: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 110: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 111: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 112: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 113: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 114: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 115: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 116: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 117: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 118: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 119: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 120: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 121: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 122: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 123: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 124: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 125: tarn.v1.DiskTrouble
-	nil,                           // 126: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 127: tarn.v1.Share.MetadataEntry
-	nil,                           // 128: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 129: tarn.v1.Replica.MetadataEntry
-	nil,                           // 130: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 131: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 132: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 133: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 134: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 135: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 136: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 137: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 138: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 139: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 140: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 141: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 142: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 143: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 144: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 145: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 146: tarn.v1.PlannedMove
+	(Unencrypted)(0),              // 12: tarn.v1.Unencrypted
+	(KeyState)(0),                 // 13: tarn.v1.KeyState
+	(ReplicaErrorCode)(0),         // 14: tarn.v1.ReplicaErrorCode
+	(RetentionReason)(0),          // 15: tarn.v1.RetentionReason
+	(DivergentReason)(0),          // 16: tarn.v1.DivergentReason
+	(AccessLevel)(0),              // 17: tarn.v1.AccessLevel
+	(AccessRuleState)(0),          // 18: tarn.v1.AccessRuleState
+	(AccessRulesStatus)(0),        // 19: tarn.v1.AccessRulesStatus
+	(Role)(0),                     // 20: tarn.v1.Role
+	(HostState)(0),                // 21: tarn.v1.HostState
+	(HostAdminState)(0),           // 22: tarn.v1.HostAdminState
+	(FenceClass)(0),               // 23: tarn.v1.FenceClass
+	(MissingProof)(0),             // 24: tarn.v1.MissingProof
+	(LockAction)(0),               // 25: tarn.v1.LockAction
+	(OnIsolation)(0),              // 26: tarn.v1.OnIsolation
+	(PromotionStepKind)(0),        // 27: tarn.v1.PromotionStepKind
+	(PromotionOutcome)(0),         // 28: tarn.v1.PromotionOutcome
+	(HeldOrderKind)(0),            // 29: tarn.v1.HeldOrderKind
+	(DataErrors)(0),               // 30: tarn.v1.DataErrors
+	(LagReason)(0),                // 31: tarn.v1.LagReason
+	(DiskFault)(0),                // 32: tarn.v1.DiskFault
+	(*ShareType)(nil),             // 33: tarn.v1.ShareType
+	(*Share)(nil),                 // 34: tarn.v1.Share
+	(*WantedCopy)(nil),            // 35: tarn.v1.WantedCopy
+	(*Mirror)(nil),                // 36: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 37: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 38: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 39: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 40: tarn.v1.HistoryExtent
+	(*StateList)(nil),             // 41: tarn.v1.StateList
+	(*HistoryState)(nil),          // 42: tarn.v1.HistoryState
+	(*Serving)(nil),               // 43: tarn.v1.Serving
+	(*Fencing)(nil),               // 44: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 45: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 46: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 47: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 48: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 49: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 50: tarn.v1.Consent
+	(*LossReport)(nil),            // 51: tarn.v1.LossReport
+	(*Loss)(nil),                  // 52: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 53: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 54: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 55: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 56: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 57: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 58: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 59: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 60: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 61: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 62: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 63: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 64: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 65: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 66: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 67: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 68: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 69: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 70: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 71: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 72: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 73: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 74: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 75: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 76: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 77: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 78: tarn.v1.Host
+	(*SignOfLife)(nil),            // 79: tarn.v1.SignOfLife
+	(*DrainTarget)(nil),           // 80: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 81: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 82: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 83: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 84: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 85: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 86: tarn.v1.UserMessage
+	(*DiscardedRecord)(nil),       // 87: tarn.v1.DiscardedRecord
+	(*DiscardedKeep)(nil),         // 88: tarn.v1.DiscardedKeep
+	(*FieldViolation)(nil),        // 89: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 90: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 91: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 92: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 93: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 94: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 95: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 96: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 97: tarn.v1.AuditLink
+	(*User)(nil),                  // 98: tarn.v1.User
+	(*Lock)(nil),                  // 99: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 100: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 101: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 102: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 103: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 104: tarn.v1.NextStep
+	(*Tree)(nil),                  // 105: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 106: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 107: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 108: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 109: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 110: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 111: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 112: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 113: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 114: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 115: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 116: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 117: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 118: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 119: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 120: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 121: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 122: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 123: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 124: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 125: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 126: tarn.v1.DiskTrouble
+	nil,                           // 127: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 128: tarn.v1.Share.MetadataEntry
+	nil,                           // 129: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 130: tarn.v1.Replica.MetadataEntry
+	nil,                           // 131: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 132: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 133: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 134: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 135: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 136: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 137: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 138: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 139: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 140: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 141: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 142: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 143: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 144: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 145: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 146: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 147: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	126, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	142, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	142, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	127, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	143, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	143, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	127, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	143, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	142, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	142, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	43,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	128, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	144, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	143, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	143, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	44,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	128, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	51,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	51,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	142, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	129, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	52,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	52,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
+	143, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
-	18,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	70,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	42,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	99,  // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	37,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	38,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	35,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	101, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	104, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	142, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	34,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	115, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	144, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
-	36,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
+	71,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	43,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	100, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	38,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	39,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	36,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	102, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	105, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	143, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	35,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	116, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	145, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	37,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 29: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	142, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	39,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	54,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	142, // 33: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	40,  // 34: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	142, // 35: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	143, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	40,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	55,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	143, // 33: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	41,  // 34: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	143, // 35: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 36: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 37: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 38: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	142, // 39: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	143, // 39: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 40: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 41: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 42: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	49,  // 43: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	50,  // 44: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	142, // 45: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	48,  // 46: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	46,  // 47: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	45,  // 48: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	142, // 49: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	44,  // 50: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	47,  // 51: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	25,  // 52: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	111, // 53: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	124, // 54: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	142, // 55: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	65,  // 56: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	142, // 57: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	142, // 58: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	142, // 59: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	49,  // 60: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	45,  // 61: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	50,  // 43: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	51,  // 44: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	143, // 45: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	49,  // 46: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	47,  // 47: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	46,  // 48: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	143, // 49: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	45,  // 50: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	48,  // 51: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	26,  // 52: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	112, // 53: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	125, // 54: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	143, // 55: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	66,  // 56: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	143, // 57: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	143, // 58: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	143, // 59: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	50,  // 60: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	46,  // 61: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 62: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	142, // 63: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	143, // 63: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 64: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 65: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	22,  // 66: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	142, // 67: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	142, // 68: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	143, // 69: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	142, // 70: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	143, // 71: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	52,  // 72: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	142, // 73: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	143, // 74: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	142, // 75: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	50,  // 76: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	64,  // 77: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	51,  // 78: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	23,  // 66: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	143, // 67: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	143, // 68: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	144, // 69: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	143, // 70: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	144, // 71: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	53,  // 72: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	143, // 73: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	144, // 74: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	143, // 75: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	51,  // 76: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	65,  // 77: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	52,  // 78: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
 	0,   // 79: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 80: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 81: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	142, // 82: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	142, // 83: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	129, // 84: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	70,  // 85: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	75,  // 86: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	142, // 87: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 88: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	64,  // 89: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	56,  // 90: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	100, // 91: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	142, // 92: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	55,  // 93: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	109, // 94: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	54,  // 95: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	119, // 96: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	121, // 97: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	122, // 98: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	123, // 99: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	110, // 100: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	142, // 101: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 102: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 103: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 104: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	142, // 105: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	143, // 106: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	57,  // 107: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	19,  // 108: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	142, // 109: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	58,  // 110: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 111: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	39,  // 112: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	107, // 113: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	30,  // 114: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	143, // 115: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	143, // 116: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 117: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	142, // 118: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	60,  // 119: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	142, // 120: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	143, // 121: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	143, // 122: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	142, // 123: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	14,  // 124: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	142, // 125: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	61,  // 126: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	142, // 127: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	62,  // 128: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	142, // 129: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	142, // 130: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 131: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	15,  // 132: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	142, // 133: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	64,  // 134: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	67,  // 135: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	142, // 136: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	142, // 137: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	142, // 138: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	106, // 139: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	145, // 140: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	142, // 141: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	142, // 142: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	142, // 143: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 144: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	130, // 145: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	142, // 146: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	142, // 147: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	142, // 148: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 149: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 150: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 151: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	142, // 152: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	142, // 153: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 154: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	131, // 155: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	142, // 156: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	142, // 157: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 158: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	132, // 159: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	142, // 160: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	81,  // 161: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	22,  // 162: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	20,  // 163: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	21,  // 164: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	142, // 165: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	142, // 166: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	133, // 167: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	65,  // 168: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	142, // 169: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	22,  // 170: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	142, // 171: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	76,  // 172: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	142, // 173: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	80,  // 174: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	79,  // 175: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	146, // 176: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	142, // 177: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	119, // 178: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	78,  // 179: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 180: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	134, // 181: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	142, // 182: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	135, // 183: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	142, // 184: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	142, // 185: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	86,  // 186: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	87,  // 187: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	136, // 188: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	143, // 189: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	143, // 190: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	23,  // 191: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	143, // 192: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	50,  // 193: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	78,  // 194: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	93,  // 195: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	137, // 196: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	142, // 197: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	142, // 198: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	142, // 199: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	142, // 200: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	143, // 201: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	142, // 202: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	24,  // 203: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	142, // 204: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	142, // 205: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	142, // 206: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 207: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	102, // 208: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	27,  // 209: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	142, // 210: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 211: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	50,  // 212: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 213: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	26,  // 214: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	142, // 215: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	105, // 216: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	138, // 217: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	108, // 218: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	139, // 219: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	105, // 220: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	107, // 221: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	143, // 222: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	142, // 223: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	110, // 224: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	142, // 225: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	104, // 226: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	140, // 227: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	28,  // 228: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	142, // 229: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	141, // 230: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	117, // 231: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	111, // 232: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	142, // 233: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	29,  // 234: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	142, // 235: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	142, // 236: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	142, // 237: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	143, // 238: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	31,  // 239: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	51,  // 240: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	241, // [241:241] is the sub-list for method output_type
-	241, // [241:241] is the sub-list for method input_type
-	241, // [241:241] is the sub-list for extension type_name
-	241, // [241:241] is the sub-list for extension extendee
-	0,   // [0:241] is the sub-list for field type_name
+	143, // 81: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	143, // 82: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	143, // 83: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	130, // 84: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	71,  // 85: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	76,  // 86: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	143, // 87: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	59,  // 88: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	65,  // 89: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	57,  // 90: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	101, // 91: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	143, // 92: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	56,  // 93: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	110, // 94: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	55,  // 95: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	120, // 96: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	122, // 97: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	123, // 98: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	124, // 99: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	111, // 100: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	12,  // 101: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
+	143, // 102: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 103: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 104: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	143, // 105: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	143, // 106: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	144, // 107: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	58,  // 108: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	20,  // 109: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	143, // 110: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	59,  // 111: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	13,  // 112: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	40,  // 113: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	108, // 114: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	31,  // 115: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	144, // 116: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	144, // 117: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	14,  // 118: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	143, // 119: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	61,  // 120: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	143, // 121: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	144, // 122: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	144, // 123: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	143, // 124: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	15,  // 125: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	143, // 126: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	62,  // 127: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	143, // 128: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	63,  // 129: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	143, // 130: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	143, // 131: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	66,  // 132: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	16,  // 133: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	143, // 134: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	65,  // 135: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	68,  // 136: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	143, // 137: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	143, // 138: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	143, // 139: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	107, // 140: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	146, // 141: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	143, // 142: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	143, // 143: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	143, // 144: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 145: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	131, // 146: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	143, // 147: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	143, // 148: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	143, // 149: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 150: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 151: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 152: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	143, // 153: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	143, // 154: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 155: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	132, // 156: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	143, // 157: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	143, // 158: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 159: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	133, // 160: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	143, // 161: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	82,  // 162: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 163: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 164: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 165: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	143, // 166: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	143, // 167: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	134, // 168: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	66,  // 169: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	143, // 170: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 171: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	143, // 172: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	77,  // 173: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	143, // 174: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	81,  // 175: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	80,  // 176: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	147, // 177: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	143, // 178: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	120, // 179: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	79,  // 180: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 181: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	135, // 182: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	143, // 183: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	136, // 184: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	143, // 185: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	143, // 186: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	87,  // 187: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	88,  // 188: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	137, // 189: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	144, // 190: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	144, // 191: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 192: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	144, // 193: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	51,  // 194: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	79,  // 195: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	94,  // 196: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	138, // 197: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	143, // 198: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	143, // 199: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	143, // 200: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	143, // 201: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	144, // 202: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	143, // 203: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 204: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	143, // 205: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	143, // 206: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	143, // 207: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 208: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	103, // 209: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 210: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	143, // 211: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 212: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	51,  // 213: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 214: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 215: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	143, // 216: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	106, // 217: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	139, // 218: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	109, // 219: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	140, // 220: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	106, // 221: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	108, // 222: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	144, // 223: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	143, // 224: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	111, // 225: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	143, // 226: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	105, // 227: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	141, // 228: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 229: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	143, // 230: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	142, // 231: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	118, // 232: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	112, // 233: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	143, // 234: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 235: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	143, // 236: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	143, // 237: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	143, // 238: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	144, // 239: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 240: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	52,  // 241: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	242, // [242:242] is the sub-list for method output_type
+	242, // [242:242] is the sub-list for method input_type
+	242, // [242:242] is the sub-list for extension type_name
+	242, // [242:242] is the sub-list for extension extendee
+	0,   // [0:242] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -14197,7 +14265,7 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      32,
+			NumEnums:      33,
 			NumMessages:   110,
 			NumExtensions: 0,
 			NumServices:   0,

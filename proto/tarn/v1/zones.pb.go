@@ -518,9 +518,11 @@ type PlannedMove struct {
 	SharesZone bool      `protobuf:"varint,8,opt,name=shares_zone,json=sharesZone,proto3" json:"shares_zone,omitempty"`
 	State      MoveState `protobuf:"varint,9,opt,name=state,proto3,enum=tarn.v1.MoveState" json:"state,omitempty"`
 	// Why the move is blocked, or the condition that it waits for.
-	Detail        string `protobuf:"bytes,10,opt,name=detail,proto3" json:"detail,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Detail string `protobuf:"bytes,10,opt,name=detail,proto3" json:"detail,omitempty"`
+	// The data come from an encrypted pool, and the named target does not encrypt them.
+	LosesEncryption bool `protobuf:"varint,760,opt,name=loses_encryption,json=losesEncryption,proto3" json:"loses_encryption,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PlannedMove) Reset() {
@@ -623,6 +625,13 @@ func (x *PlannedMove) GetDetail() string {
 	return ""
 }
 
+func (x *PlannedMove) GetLosesEncryption() bool {
+	if x != nil {
+		return x.LosesEncryption
+	}
+	return false
+}
+
 var File_tarn_v1_zones_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_zones_proto_rawDesc = "" +
@@ -661,7 +670,7 @@ const file_tarn_v1_zones_proto_rawDesc = "" +
 	"\x0ffrom_replica_id\x18\x03 \x01(\tR\rfromReplicaId\x12\x1c\n" +
 	"\n" +
 	"to_host_id\x18\x04 \x01(\tR\btoHostId\x12\x17\n" +
-	"\ato_pool\x18\x05 \x01(\tR\x06toPool\"\xab\x02\n" +
+	"\ato_pool\x18\x05 \x01(\tR\x06toPool\"\xd7\x02\n" +
 	"\vPlannedMove\x12!\n" +
 	"\x04move\x18\x01 \x01(\v2\r.tarn.v1.MoveR\x04move\x12\x1d\n" +
 	"\n" +
@@ -676,7 +685,8 @@ const file_tarn_v1_zones_proto_rawDesc = "" +
 	"sharesZone\x12(\n" +
 	"\x05state\x18\t \x01(\x0e2\x12.tarn.v1.MoveStateR\x05state\x12\x16\n" +
 	"\x06detail\x18\n" +
-	" \x01(\tR\x06detail*\x83\x01\n" +
+	" \x01(\tR\x06detail\x12*\n" +
+	"\x10loses_encryption\x18\xf8\x05 \x01(\bR\x0flosesEncryption*\x83\x01\n" +
 	"\tMoveState\x12\x1a\n" +
 	"\x16MOVE_STATE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11MOVE_STATE_QUEUED\x10\x01\x12\x16\n" +

@@ -5178,8 +5178,10 @@ type ReplicaTransition struct {
 	SyncedAt *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=synced_at,json=syncedAt,proto3" json:"synced_at,omitempty"`
 	// From command version 10 on: the entries of Offsite.deleted_snapshots that the replica has removed.
 	RemovedSnapshotIds []string `protobuf:"bytes,410,rep,name=removed_snapshot_ids,json=removedSnapshotIds,proto3" json:"removed_snapshot_ids,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// From command version 14 on: the new Replica.unencrypted.
+	Unencrypted   *v1.Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted,oneof" json:"unencrypted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaTransition) Reset() {
@@ -5371,6 +5373,13 @@ func (x *ReplicaTransition) GetRemovedSnapshotIds() []string {
 		return x.RemovedSnapshotIds
 	}
 	return nil
+}
+
+func (x *ReplicaTransition) GetUnencrypted() v1.Unencrypted {
+	if x != nil && x.Unencrypted != nil {
+		return *x.Unencrypted
+	}
+	return v1.Unencrypted(0)
 }
 
 // SnapshotTransition records a host's report about one snapshot on one replica.
@@ -8407,7 +8416,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06shares\x18\x04 \x03(\v2\x1d.tarn.raft.v1.ShareTransitionR\x06shares\x120\n" +
 	"\bmessages\x18\x05 \x03(\v2\x14.tarn.v1.UserMessageR\bmessages\x125\n" +
 	"\x06purges\x18\x14 \x03(\v2\x1d.tarn.raft.v1.PurgeTransitionR\x06purges\x12<\n" +
-	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xf3\b\n" +
+	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xc1\t\n" +
 	"\x11ReplicaTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12'\n" +
@@ -8434,11 +8443,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\adataset\x18\x14 \x01(\tR\adataset\x12\x12\n" +
 	"\x04path\x18\x15 \x01(\tR\x04path\x127\n" +
 	"\tsynced_at\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\x121\n" +
-	"\x14removed_snapshot_ids\x18\x9a\x03 \x03(\tR\x12removedSnapshotIdsB\x1a\n" +
+	"\x14removed_snapshot_ids\x18\x9a\x03 \x03(\tR\x12removedSnapshotIds\x12<\n" +
+	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedH\x03R\vunencrypted\x88\x01\x01B\x1a\n" +
 	"\x18_applied_access_revisionB\x13\n" +
 	"\x11_applied_size_gibB\f\n" +
 	"\n" +
-	"_head_guid\"\x8f\x02\n" +
+	"_head_guidB\x0e\n" +
+	"\f_unencrypted\"\x8f\x02\n" +
 	"\x12SnapshotTransition\x12\x1f\n" +
 	"\vsnapshot_id\x18\x01 \x01(\tR\n" +
 	"snapshotId\x12\x1d\n" +
@@ -8825,23 +8836,24 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*v1.RuleError)(nil),          // 135: tarn.v1.RuleError
 	(*v1.ReplicaError)(nil),       // 136: tarn.v1.ReplicaError
 	(*v1.DivergentCopy)(nil),      // 137: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 138: tarn.v1.HostState
-	(*v1.PoolIntegrity)(nil),      // 139: tarn.v1.PoolIntegrity
-	(*v1.UnknownReplica)(nil),     // 140: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 141: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 142: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 143: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 144: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 145: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 146: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 147: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 148: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 149: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 150: tarn.v1.RecoveryGoal
-	(*v1.Pin)(nil),                // 151: tarn.v1.Pin
-	(*v1.Pledging)(nil),           // 152: tarn.v1.Pledging
-	(*v1.RemovalCheck)(nil),       // 153: tarn.v1.RemovalCheck
-	(*v1.QueuedPromotion)(nil),    // 154: tarn.v1.QueuedPromotion
+	(v1.Unencrypted)(0),           // 138: tarn.v1.Unencrypted
+	(v1.HostState)(0),             // 139: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 140: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 141: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 142: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 143: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 144: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 145: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 146: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 147: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 148: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 149: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 150: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 151: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 152: tarn.v1.Pin
+	(*v1.Pledging)(nil),           // 153: tarn.v1.Pledging
+	(*v1.RemovalCheck)(nil),       // 154: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 155: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	103, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
@@ -8997,75 +9009,76 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	137, // 150: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	103, // 151: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
 	103, // 152: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	124, // 153: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	103, // 154: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	138, // 155: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	138, // 156: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	103, // 157: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	139, // 158: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
-	124, // 159: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	64,  // 160: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	79,  // 161: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	63,  // 162: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	90,  // 163: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
-	0,   // 164: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	140, // 165: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	103, // 166: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	103, // 167: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	141, // 168: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	142, // 169: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	133, // 170: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 171: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	123, // 172: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	103, // 173: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	123, // 174: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	109, // 175: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	110, // 176: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	111, // 177: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	112, // 178: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	143, // 179: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	113, // 180: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	114, // 181: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	133, // 182: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	115, // 183: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 184: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	144, // 185: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 186: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 187: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 188: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	116, // 189: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	118, // 190: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	106, // 191: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	108, // 192: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	104, // 193: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	105, // 194: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	144, // 195: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	145, // 196: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	116, // 197: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	146, // 198: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	147, // 199: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	97,  // 200: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 201: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	98,  // 202: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	148, // 203: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	149, // 204: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	99,  // 205: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 206: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	110, // 207: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	111, // 208: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	150, // 209: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	100, // 210: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	101, // 211: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
-	151, // 212: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
-	102, // 213: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
-	152, // 214: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
-	153, // 215: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
-	154, // 216: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
-	217, // [217:217] is the sub-list for method output_type
-	217, // [217:217] is the sub-list for method input_type
-	217, // [217:217] is the sub-list for extension type_name
-	217, // [217:217] is the sub-list for extension extendee
-	0,   // [0:217] is the sub-list for field type_name
+	138, // 153: tarn.raft.v1.ReplicaTransition.unencrypted:type_name -> tarn.v1.Unencrypted
+	124, // 154: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	103, // 155: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	139, // 156: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	139, // 157: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	103, // 158: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	140, // 159: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	124, // 160: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	64,  // 161: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	79,  // 162: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	63,  // 163: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	90,  // 164: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
+	0,   // 165: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	141, // 166: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	103, // 167: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	103, // 168: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	142, // 169: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	143, // 170: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	133, // 171: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	69,  // 172: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	123, // 173: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	103, // 174: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	123, // 175: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	109, // 176: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	110, // 177: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	111, // 178: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	112, // 179: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	144, // 180: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	113, // 181: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	114, // 182: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	133, // 183: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	115, // 184: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	49,  // 185: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	145, // 186: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	51,  // 187: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 188: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	77,  // 189: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	116, // 190: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	118, // 191: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	106, // 192: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	108, // 193: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	104, // 194: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	105, // 195: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	145, // 196: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	146, // 197: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	116, // 198: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	147, // 199: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	148, // 200: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	97,  // 201: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	82,  // 202: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	98,  // 203: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	149, // 204: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	150, // 205: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	99,  // 206: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	85,  // 207: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	110, // 208: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	111, // 209: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	151, // 210: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	100, // 211: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	101, // 212: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	152, // 213: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	102, // 214: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	153, // 215: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
+	154, // 216: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	155, // 217: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	218, // [218:218] is the sub-list for method output_type
+	218, // [218:218] is the sub-list for method input_type
+	218, // [218:218] is the sub-list for extension type_name
+	218, // [218:218] is the sub-list for extension extendee
+	0,   // [0:218] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }

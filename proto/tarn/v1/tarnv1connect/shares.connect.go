@@ -123,6 +123,9 @@ const (
 	// ShareServiceManageSharePreviewProcedure is the fully-qualified name of the ShareService's
 	// ManageSharePreview RPC.
 	ShareServiceManageSharePreviewProcedure = "/tarn.v1.ShareService/ManageSharePreview"
+	// ShareServicePreviewShareEncryptionProcedure is the fully-qualified name of the ShareService's
+	// PreviewShareEncryption RPC.
+	ShareServicePreviewShareEncryptionProcedure = "/tarn.v1.ShareService/PreviewShareEncryption"
 	// ShareServiceReplicateDatasetProcedure is the fully-qualified name of the ShareService's
 	// ReplicateDataset RPC.
 	ShareServiceReplicateDatasetProcedure = "/tarn.v1.ShareService/ReplicateDataset"
@@ -183,6 +186,9 @@ const (
 	// ReplicaServiceDeleteReplicaProcedure is the fully-qualified name of the ReplicaService's
 	// DeleteReplica RPC.
 	ReplicaServiceDeleteReplicaProcedure = "/tarn.v1.ReplicaService/DeleteReplica"
+	// ReplicaServicePreviewReplicaEncryptionProcedure is the fully-qualified name of the
+	// ReplicaService's PreviewReplicaEncryption RPC.
+	ReplicaServicePreviewReplicaEncryptionProcedure = "/tarn.v1.ReplicaService/PreviewReplicaEncryption"
 	// ReplicaServiceManageReplicaPreviewProcedure is the fully-qualified name of the ReplicaService's
 	// ManageReplicaPreview RPC.
 	ReplicaServiceManageReplicaPreviewProcedure = "/tarn.v1.ReplicaService/ManageReplicaPreview"
@@ -756,6 +762,8 @@ type ShareServiceClient interface {
 	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
 	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
+	// Says whether CreateShare would make a clone that is less encrypted than its origin. It changes nothing.
+	PreviewShareEncryption(context.Context, *v1.CreateShareRequest) (*v1.EncryptionPreview, error)
 	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes a copy on
 	// another host. Each call takes the steps that are possible now, with the caller's rights: repeat it with the
 	// response's request until the response has a replica. Done when GetReplica shows STATUS_AVAILABLE and
@@ -879,6 +887,12 @@ func NewShareServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(shareServiceMethods.ByName("ManageSharePreview")),
 			connect.WithClientOptions(opts...),
 		),
+		previewShareEncryption: connect.NewClient[v1.CreateShareRequest, v1.EncryptionPreview](
+			httpClient,
+			baseURL+ShareServicePreviewShareEncryptionProcedure,
+			connect.WithSchema(shareServiceMethods.ByName("PreviewShareEncryption")),
+			connect.WithClientOptions(opts...),
+		),
 		replicateDataset: connect.NewClient[v1.ReplicateDatasetRequest, v1.ReplicateDatasetResponse](
 			httpClient,
 			baseURL+ShareServiceReplicateDatasetProcedure,
@@ -941,6 +955,7 @@ type shareServiceClient struct {
 	unsetShareMetadata       *connect.Client[v1.UnsetMetadataRequest, v1.Share]
 	manageShare              *connect.Client[v1.ManageShareRequest, v1.Share]
 	manageSharePreview       *connect.Client[v1.ManageSharePreviewRequest, v1.ManagePreview]
+	previewShareEncryption   *connect.Client[v1.CreateShareRequest, v1.EncryptionPreview]
 	replicateDataset         *connect.Client[v1.ReplicateDatasetRequest, v1.ReplicateDatasetResponse]
 	unmanageShare            *connect.Client[v1.UnmanageShareRequest, v1.Share]
 	resetShareStatus         *connect.Client[v1.ResetStatusRequest, v1.Share]
@@ -1085,6 +1100,15 @@ func (c *shareServiceClient) ManageSharePreview(ctx context.Context, req *v1.Man
 	return nil, err
 }
 
+// PreviewShareEncryption calls tarn.v1.ShareService.PreviewShareEncryption.
+func (c *shareServiceClient) PreviewShareEncryption(ctx context.Context, req *v1.CreateShareRequest) (*v1.EncryptionPreview, error) {
+	response, err := c.previewShareEncryption.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ReplicateDataset calls tarn.v1.ShareService.ReplicateDataset.
 func (c *shareServiceClient) ReplicateDataset(ctx context.Context, req *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error) {
 	response, err := c.replicateDataset.CallUnary(ctx, connect.NewRequest(req))
@@ -1191,6 +1215,8 @@ type ShareServiceHandler interface {
 	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
 	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
+	// Says whether CreateShare would make a clone that is less encrypted than its origin. It changes nothing.
+	PreviewShareEncryption(context.Context, *v1.CreateShareRequest) (*v1.EncryptionPreview, error)
 	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes a copy on
 	// another host. Each call takes the steps that are possible now, with the caller's rights: repeat it with the
 	// response's request until the response has a replica. Done when GetReplica shows STATUS_AVAILABLE and
@@ -1310,6 +1336,12 @@ func NewShareServiceHandler(svc ShareServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(shareServiceMethods.ByName("ManageSharePreview")),
 		connect.WithHandlerOptions(opts...),
 	)
+	shareServicePreviewShareEncryptionHandler := connect.NewUnaryHandlerSimple(
+		ShareServicePreviewShareEncryptionProcedure,
+		svc.PreviewShareEncryption,
+		connect.WithSchema(shareServiceMethods.ByName("PreviewShareEncryption")),
+		connect.WithHandlerOptions(opts...),
+	)
 	shareServiceReplicateDatasetHandler := connect.NewUnaryHandlerSimple(
 		ShareServiceReplicateDatasetProcedure,
 		svc.ReplicateDataset,
@@ -1384,6 +1416,8 @@ func NewShareServiceHandler(svc ShareServiceHandler, opts ...connect.HandlerOpti
 			shareServiceManageShareHandler.ServeHTTP(w, r)
 		case ShareServiceManageSharePreviewProcedure:
 			shareServiceManageSharePreviewHandler.ServeHTTP(w, r)
+		case ShareServicePreviewShareEncryptionProcedure:
+			shareServicePreviewShareEncryptionHandler.ServeHTTP(w, r)
 		case ShareServiceReplicateDatasetProcedure:
 			shareServiceReplicateDatasetHandler.ServeHTTP(w, r)
 		case ShareServiceUnmanageShareProcedure:
@@ -1467,6 +1501,10 @@ func (UnimplementedShareServiceHandler) ManageSharePreview(context.Context, *v1.
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.ManageSharePreview is not implemented"))
 }
 
+func (UnimplementedShareServiceHandler) PreviewShareEncryption(context.Context, *v1.CreateShareRequest) (*v1.EncryptionPreview, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.PreviewShareEncryption is not implemented"))
+}
+
 func (UnimplementedShareServiceHandler) ReplicateDataset(context.Context, *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.ReplicateDataset is not implemented"))
 }
@@ -1533,6 +1571,8 @@ type ReplicaServiceClient interface {
 	// Deletes a replica, but never the last active one, even with force. With force (operators only) it does not
 	// wait for the host. Done when GetReplica answers NOT_FOUND.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
+	// Says whether CreateReplica would make a copy that is less encrypted than it seems. It changes nothing.
+	PreviewReplicaEncryption(context.Context, *v1.CreateReplicaRequest) (*v1.EncryptionPreview, error)
 	// Operators only. Returns the expected result of CreateReplica with from_dataset.
 	ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error)
 	// Operators only. Releases a secondary's dataset from tarn. The share continues without this replica. Done when
@@ -1671,6 +1711,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("DeleteReplica")),
 			connect.WithClientOptions(opts...),
 		),
+		previewReplicaEncryption: connect.NewClient[v1.CreateReplicaRequest, v1.EncryptionPreview](
+			httpClient,
+			baseURL+ReplicaServicePreviewReplicaEncryptionProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("PreviewReplicaEncryption")),
+			connect.WithClientOptions(opts...),
+		),
 		manageReplicaPreview: connect.NewClient[v1.ManageReplicaPreviewRequest, v1.ManagePreview](
 			httpClient,
 			baseURL+ReplicaServiceManageReplicaPreviewProcedure,
@@ -1797,6 +1843,7 @@ type replicaServiceClient struct {
 	resetReplicaStatus         *connect.Client[v1.ResetStatusRequest, v1.Replica]
 	resetReplicaState          *connect.Client[v1.ResetReplicaStateRequest, v1.Replica]
 	deleteReplica              *connect.Client[v1.DeleteReplicaRequest, v1.Empty]
+	previewReplicaEncryption   *connect.Client[v1.CreateReplicaRequest, v1.EncryptionPreview]
 	manageReplicaPreview       *connect.Client[v1.ManageReplicaPreviewRequest, v1.ManagePreview]
 	unmanageReplica            *connect.Client[v1.UnmanageReplicaRequest, v1.Replica]
 	setReplicaMetadata         *connect.Client[v1.SetMetadataRequest, v1.Replica]
@@ -1928,6 +1975,15 @@ func (c *replicaServiceClient) ResetReplicaState(ctx context.Context, req *v1.Re
 // DeleteReplica calls tarn.v1.ReplicaService.DeleteReplica.
 func (c *replicaServiceClient) DeleteReplica(ctx context.Context, req *v1.DeleteReplicaRequest) (*v1.Empty, error) {
 	response, err := c.deleteReplica.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// PreviewReplicaEncryption calls tarn.v1.ReplicaService.PreviewReplicaEncryption.
+func (c *replicaServiceClient) PreviewReplicaEncryption(ctx context.Context, req *v1.CreateReplicaRequest) (*v1.EncryptionPreview, error) {
+	response, err := c.previewReplicaEncryption.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2134,6 +2190,8 @@ type ReplicaServiceHandler interface {
 	// Deletes a replica, but never the last active one, even with force. With force (operators only) it does not
 	// wait for the host. Done when GetReplica answers NOT_FOUND.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
+	// Says whether CreateReplica would make a copy that is less encrypted than it seems. It changes nothing.
+	PreviewReplicaEncryption(context.Context, *v1.CreateReplicaRequest) (*v1.EncryptionPreview, error)
 	// Operators only. Returns the expected result of CreateReplica with from_dataset.
 	ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error)
 	// Operators only. Releases a secondary's dataset from tarn. The share continues without this replica. Done when
@@ -2266,6 +2324,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		ReplicaServiceDeleteReplicaProcedure,
 		svc.DeleteReplica,
 		connect.WithSchema(replicaServiceMethods.ByName("DeleteReplica")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServicePreviewReplicaEncryptionHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServicePreviewReplicaEncryptionProcedure,
+		svc.PreviewReplicaEncryption,
+		connect.WithSchema(replicaServiceMethods.ByName("PreviewReplicaEncryption")),
 		connect.WithHandlerOptions(opts...),
 	)
 	replicaServiceManageReplicaPreviewHandler := connect.NewUnaryHandlerSimple(
@@ -2404,6 +2468,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceResetReplicaStateHandler.ServeHTTP(w, r)
 		case ReplicaServiceDeleteReplicaProcedure:
 			replicaServiceDeleteReplicaHandler.ServeHTTP(w, r)
+		case ReplicaServicePreviewReplicaEncryptionProcedure:
+			replicaServicePreviewReplicaEncryptionHandler.ServeHTTP(w, r)
 		case ReplicaServiceManageReplicaPreviewProcedure:
 			replicaServiceManageReplicaPreviewHandler.ServeHTTP(w, r)
 		case ReplicaServiceUnmanageReplicaProcedure:
@@ -2499,6 +2565,10 @@ func (UnimplementedReplicaServiceHandler) ResetReplicaState(context.Context, *v1
 
 func (UnimplementedReplicaServiceHandler) DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.DeleteReplica is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) PreviewReplicaEncryption(context.Context, *v1.CreateReplicaRequest) (*v1.EncryptionPreview, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.PreviewReplicaEncryption is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error) {
