@@ -206,12 +206,13 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 	own := map[string]string{extraspec.RevertKey: "true"}
 	maps.Copy(own, label.GetExtraSpecs())
 	maps.DeleteFunc(own, func(key, value string) bool {
-		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.IsBackup()
+		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.IsBackup() ||
+			slices.Contains(item.GetDroppedSpecs(), key)
 	})
-	if label.GetTree() == nil || r.v.CommandVersion() < raftfsm.Version13 || !raftfsm.KeepsInstants(r.to) {
+	if label.GetTree() == nil || !extraspec.OneInstant(own) {
 		delete(own, extraspec.OneInstantKey)
 	}
-	if item.SendsRaw(item.Root()) || r.v.CommandVersion() < raftfsm.Version13 {
+	if item.SendsRaw(item.Root()) || !extraspec.PoolEncryption(own) {
 		delete(own, extraspec.PoolEncryptionKey)
 	}
 	made, _, err := newShare(gate.From(ctx), &tarnv1.CreateShareRequest{Id: s.GetId(), Name: item.GetName(), Description: item.Origin(), SizeGib: s.GetSizeGib(), ShareProto: "NFS", ExtraSpecs: own}, kind)

@@ -42,7 +42,8 @@ func (item *Item) NewerOn(h *tarnv1.Host, listed *tarnv1.CopiesAnswer) (newer []
 		if h.GetId() == item.plan.From.GetId() && name == poolOfCopy(item.Root()) {
 			continue
 		}
-		unknown := (listed == nil || slices.Contains(listed.GetAbsentPools(), name)) && slices.Contains(item.recordedPools(h), name)
+		possible := slices.Contains(item.recordedPools(h), name) || h.GetOffsite() && h.GetId() != item.plan.From.GetId()
+		unknown := possible && (listed == nil || slices.Contains(listed.GetAbsentPools(), name))
 		if latest := item.latestAhead(listed.GetCopies(), name); latest != nil || unknown {
 			newer = append(newer, &tarnv1.NewerCopy{
 				Host: h.GetName(), Pool: name, Offsite: h.GetOffsite(), NewestAt: latest.GetNewestAt(), ShareId: item.Root().GetShareId(),

@@ -15,6 +15,11 @@ func TestPlanNamesNewerCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := &tarnv1.Host{Id: "box2", Name: "box2", Offsite: true, Pools: []*tarnv1.Pool{{Name: "tank"}, {Name: "empty"}}}
+	for unknown, listed := range []*tarnv1.CopiesAnswer{{}, {AbsentPools: []string{"tank"}}, nil} {
+		if got := items[0].NewerOn(other, listed); len(got) != unknown {
+			t.Errorf("an off-site host without a recorded copy answers %v, and the plan names %v", listed, got)
+		}
+	}
 	for _, c := range []struct {
 		has   dataset
 		newer bool

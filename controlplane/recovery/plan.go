@@ -181,6 +181,7 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 	r.place(item, owner)
 	if item.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN || r.redirects(item) {
 		item.checkEncryption()
+		item.checkSpecs()
 	}
 	item.summarize(r.eachGoesOn(item))
 	return item, nil

@@ -286,6 +286,8 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT:
 		return fail(exitRefused, "a group with tarn:one_instant does not have the members and names of its moment").
 			next("the lines above name them; `tarn recover NAME --from %s --at TIME` gives the tree of that time", req.GetFromHost())
+	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_DROPPED_SPECS:
+		return fail(exitRefused, "a share comes back without some of its settings").next("the plan above names each, with the remedy")
 	}
 	return fail(exitRefused, "the recovery is not complete").next("a newer tarn says why")
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/extraspec"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -49,6 +50,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	if s.GetLosesEncryption() {
 		fmt.Fprintln(w, "  it is stored UNENCRYPTED there, although its copy or its new parent is encrypted; a pool with a key at its top would encrypt it")
 	}
+	printDroppedSpecs(w, req, s)
 	printNewerCopies(w, req, s)
 	printRows(w, s.GetRows())
 	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
@@ -74,12 +76,22 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	}
 }
 
+func printDroppedSpecs(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
+	for _, key := range s.GetDroppedSpecs() {
+		remedy := "Upgrade first: it cannot be set later"
+		if key == extraspec.OneInstantKey {
+			remedy = "After the upgrade: tarn share set " + shellWord(command.Printable(s.GetName())) + " --one-instant"
+		}
+		fmt.Fprintf(w, "  it loses %s, since tarn is too old on %s or on a control-plane node. %s\n", command.Printable(key), req.GetToHost(), remedy)
+	}
+}
+
 // printNewerCopies names the copies that have later states than the chosen one, with the command that uses each.
 func printNewerCopies(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
 	for _, c := range s.GetNewerCopies() {
 		from := c.GetHost() + "#" + c.GetPool()
 		if c.GetNewestAt() == nil {
-			fmt.Fprintf(w, "  %s has a copy, too, which may be newer: its host does not answer, or the pool is not imported\n", from)
+			fmt.Fprintf(w, "  %s may have a copy with later states: its host does not answer, or the pool is not imported\n", from)
 			continue
 		}
 		advice := "tarn recover " + c.GetShareId() + " --from " + shellWord(from)
