@@ -7,10 +7,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/api"
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -66,6 +68,26 @@ func TestCopyFarBehindIsCritical(t *testing.T) {
 	s.AddShare(s.Operator(), s.AddShareType(s.Operator(), "silver"), "home")
 	if text := s.textOf(tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED); !strings.Contains(text, "`tarn replica show "+r.GetId()+"`") {
 		t.Errorf("with two shares of one name: %q", text)
+	}
+}
+
+func TestLagOfALocalCopyIsAFigureOfItsOwn(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	replicas, _ := s.pair()
+	owner := replicas[0]
+	h, _ := s.FSM.View().Host(owner.GetHostId())
+	h, usb := proto.CloneOf(h), proto.CloneOf(h.GetPools()[0])
+	usb.Name, h.Pools = "usb", append(h.Pools, usb)
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
+	local := &tarnv1.Replica{Id: "usb", ShareId: owner.GetShareId(), HostId: h.GetId(), Pool: "usb", Offsite: &tarnv1.Offsite{Local: true}}
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: &raftv1.CreateReplica{Replica: local}}})
+	s.Soft.Report(&tarnv1.ReportRequest{HostId: h.GetId(), SessionId: "next", Sequence: 1, Replicas: []*tarnv1.ReplicaReport{{
+		ReplicaId: "usb", ShareId: owner.GetShareId(), ObservedEpoch: 1, ObservedRole: tarnv1.Role_ROLE_SECONDARY, Lag: durationpb.New(time.Hour),
+	}}}, time.Now())
+	status, err := s.Operator().Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
+	if err != nil || status.GetWorstOffsiteLag().AsDuration() < time.Hour || status.GetWorstLagReplicaId() == "usb" {
+		t.Errorf("the status is %v, %v", status, err)
 	}
 }
 

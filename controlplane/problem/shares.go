@@ -231,7 +231,10 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 	}
 	lag := seen.GetLag().AsDuration()
 	filling := Filling(s, r)
-	if lag > t.out.GetWorstLag().AsDuration() && !filling && !raftfsm.MayBeAway(r) {
+	switch away := raftfsm.MayBeAway(r); {
+	case away && lag > t.out.GetWorstOffsiteLag().AsDuration():
+		t.out.WorstOffsiteLag, t.out.WorstOffsiteLagReplicaId = durationpb.New(lag), r.GetId()
+	case !away && !filling && lag > t.out.GetWorstLag().AsDuration():
 		t.out.WorstLag, t.out.WorstLagReplicaId = durationpb.New(lag), r.GetId()
 	}
 	if lag > 0 && report.GetMirror().GetFull() {
@@ -258,7 +261,8 @@ func (t *tally) checkMember(s *tarnv1.Share) {
 		return
 	}
 	whole := t.out
-	t.out = &tarnv1.ClusterStatus{WorstLag: whole.GetWorstLag(), WorstLagReplicaId: whole.GetWorstLagReplicaId()}
+	t.out = &tarnv1.ClusterStatus{}
+	copyWorstLags(t.out, whole)
 	replicas := t.View.ReplicasOfShare(s.GetId())
 	t.checkShareStatus(s)
 	t.checkLosses(s)
@@ -266,9 +270,14 @@ func (t *tally) checkMember(s *tarnv1.Share) {
 	for _, r := range replicas {
 		t.checkReplica(s, r, nil)
 	}
-	whole.WorstLag, whole.WorstLagReplicaId = t.out.GetWorstLag(), t.out.GetWorstLagReplicaId()
+	copyWorstLags(whole, t.out)
 	whole.DivergentCopies += t.out.GetDivergentCopies()
 	t.out = whole
+}
+
+func copyWorstLags(to, from *tarnv1.ClusterStatus) {
+	to.WorstLag, to.WorstLagReplicaId = from.GetWorstLag(), from.GetWorstLagReplicaId()
+	to.WorstOffsiteLag, to.WorstOffsiteLagReplicaId = from.GetWorstOffsiteLag(), from.GetWorstOffsiteLagReplicaId()
 }
 
 // groupProblem identifies the problems that are listed once for all members of a group.

@@ -122,6 +122,9 @@ func verdictOf(s *tarnv1.ClusterStatus) verdict {
 
 func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 	summary := fmt.Sprintf("%s, worst lag %s", command.Plural(int(s.GetShares()), "share"), command.ShortDuration(s.GetWorstLag().AsDuration()))
+	if lag := s.GetWorstOffsiteLag(); lag != nil {
+		summary += ", of off-site and local copies " + command.ShortDuration(lag.AsDuration())
+	}
 	if len(s.GetProblems()) > 0 {
 		summary = pluginText(s.GetProblems()[0])
 	}

@@ -115,10 +115,14 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 }
 
 func (a *app) worstLag(ctx context.Context, s *tarnv1.ClusterStatus) string {
-	if s.GetWorstLag() == nil {
-		return "none"
-	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // there may be no leader
 	defer cancel()
-	return durationText(s.GetWorstLag()) + " of " + a.replicaName(ctx, s.GetWorstLagReplicaId())
+	text := "none"
+	if s.GetWorstLag() != nil {
+		text = durationText(s.GetWorstLag()) + " of " + a.replicaName(ctx, s.GetWorstLagReplicaId())
+	}
+	if lag := s.GetWorstOffsiteLag(); lag != nil {
+		text += " (off-site and local copies: " + durationText(lag) + " of " + a.replicaName(ctx, s.GetWorstOffsiteLagReplicaId()) + ")"
+	}
+	return text
 }
