@@ -115,7 +115,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
 		return map[string]string{
 			"storage_engine": cfg.Storage, standingFeature: "true", pledgeFeature: "true", inPlaceFeature: "true", backupFeature: "true",
-			extraspec.AnonUIDKey: "true",
+			extraspec.AnonUIDKey: "true", extraspec.KeepsNamesCapability: "true",
 		}
 	}
 	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
@@ -125,7 +125,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
 		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true, extraspec.OneInstantKey: true,
-		extraspec.AnonUIDKey: true,
+		extraspec.AnonUIDKey: true, extraspec.KeepsNamesCapability: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}

@@ -34,24 +34,24 @@ func (tx *txn) checkAnonymousChange(old, next *tarnv1.Share) *Error {
 	return nil
 }
 
-func isAccessKey(key string) bool { return slices.Contains(extraspec.AccessKeys(), key) }
+func isMemberKey(key string) bool { return slices.Contains(extraspec.MemberKeys(), key) }
 
-// changesOnlyAccess reports whether a command leaves a member's specs to its group, apart from extraspec.AccessKeys.
-func (s *state) changesOnlyAccess(member *tarnv1.Share, c *raftv1.SetShareSpecs) bool {
+// changesOnlyOwnKeys reports whether a command leaves a member's specs to its group, apart from extraspec.MemberKeys.
+func (s *state) changesOnlyOwnKeys(member *tarnv1.Share, c *raftv1.SetShareSpecs) bool {
 	others := func(share *tarnv1.Share) map[string]string {
 		specs := maps.Clone(share.GetExtraSpecs())
-		maps.DeleteFunc(specs, func(key, _ string) bool { return isAccessKey(key) })
+		maps.DeleteFunc(specs, func(key, _ string) bool { return isMemberKey(key) })
 		return specs
 	}
-	ownsOthers := slices.ContainsFunc(c.GetPromise().GetOwnSpecKeys(), func(key string) bool { return !isAccessKey(key) })
+	ownsOthers := slices.ContainsFunc(c.GetPromise().GetOwnSpecKeys(), func(key string) bool { return !isMemberKey(key) })
 	return s.minVersion >= Version14 && IsMember(member) && !ownsOthers && maps.Equal(others(member), others(c.GetPromise()))
 }
 
-// specsBelow returns the extra specs of a group, with the member's own values of extraspec.AccessKeys.
+// specsBelow returns the extra specs of a group, with the member's own values of extraspec.MemberKeys.
 func specsBelow(group, member *tarnv1.Share) map[string]string {
 	specs := maps.Clone(group.GetExtraSpecs())
 	for _, key := range member.GetOwnSpecKeys() {
-		if !isAccessKey(key) {
+		if !isMemberKey(key) {
 			continue
 		}
 		delete(specs, key)

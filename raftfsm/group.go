@@ -83,7 +83,7 @@ func usesGroup(cmd *raftv1.Command) bool {
 
 // checkTree refuses a new replica of a group's share whose tree would overlap another group's.
 func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *Error {
-	root := cmp.Or(tx.containerOf(asked, s), tx.datasetOf(asked, s, h))
+	root := cmp.Or(tx.containerOf(asked, s), tx.s.DatasetOf(asked, s, h))
 	switch {
 	case s.GetTree() == nil || h.GetOffsite():
 		return nil

@@ -108,7 +108,11 @@ func (tx *txn) spreadTo(m, group *tarnv1.Share, r *tarnv1.Replica, args proto.Me
 	case *raftv1.SetShareSpecs:
 		next := changeShare(m)
 		followSpecs(next, now, isEncrypted(m))
-		tx.followKeep(m, tx.saveShare(m, next), c.GetNow())
+		tx.followKeep(m, tx.saveShare(m, next), c.GetNow() && !HasOwnPolicy(m))
+	case *raftv1.SetReplicaKeep:
+		if beside := tx.s.Beside(m, r); beside != nil {
+			return tx.spreadKeep(m, beside, r, c)
+		}
 	case *raftv1.AllowAccess, *raftv1.UpdateAccess, *raftv1.DenyAccess:
 		if now.GetAccessRevision() != group.GetAccessRevision() {
 			tx.raiseAccess(m)
@@ -167,8 +171,6 @@ func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Erro
 	switch c := args.(type) {
 	case *raftv1.DeleteReplica:
 		_, err = tx.deleteReplica(&raftv1.DeleteReplica{Id: r.GetId(), Force: c.GetForce(), Automatic: c.GetAutomatic()})
-	case *raftv1.SetReplicaKeep:
-		_, err = tx.setReplicaKeep(&raftv1.SetReplicaKeep{Id: r.GetId(), Keep: c.GetKeep(), Now: c.GetNow()})
 	case *raftv1.SetReplicaOffsite:
 		_, err = tx.setReplicaOffsite(&raftv1.SetReplicaOffsite{Id: r.GetId(), Offsite: c.GetOffsite()})
 	case *raftv1.UnmanageReplica:

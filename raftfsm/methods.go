@@ -66,7 +66,7 @@ var methods = map[Method]kinds{
 	"ListShares":                {it, all, it, it, it},
 	"UpdateShare":               {it, all, it, it, it}, // the members get its name
 	"SetShareSpecs":             {it, all, whole("share set GROUP"), it, it},
-	"SetShareSpecs access":      {it, all, it, it, it}, // only extraspec.AccessKeys change
+	"SetShareSpecs member_keys": {it, all, it, it, it}, // only extraspec.MemberKeys change
 	"SetShareMetadata":          {it, it, it, it, it},
 	"UnsetShareMetadata":        {it, it, it, it, it},
 	"ExtendShare":               {it, byZFS, byZFS, it, asItIs},
@@ -184,8 +184,8 @@ func (s *state) methodOf(share *tarnv1.Share, args proto.Message) Method {
 			return "PromoteReplica last_resort"
 		}
 	case *raftv1.SetShareSpecs:
-		if s.changesOnlyAccess(share, c) {
-			return "SetShareSpecs access"
+		if s.changesOnlyOwnKeys(share, c) {
+			return "SetShareSpecs member_keys"
 		}
 	case *raftv1.DeleteShare:
 		if c.GetForce() || share.GetTree() != nil && Cloned(share) {

@@ -55,7 +55,7 @@ var manualRows = map[string][]Method{
 	"continue from another tool's copy":          {"CreateReplica from_dataset", "ManageReplicaPreview"},
 	"promote a copy":                             {"PromoteReplica", "CheckPromotion", "PreviewPromotion"},
 	"allow NFS clients":                          {"AllowAccess"},
-	"change the mapping of clients' users":       {"SetShareSpecs access"},
+	"change the mapping of clients' users":       {"SetShareSpecs member_keys"},
 	"keep a history":                             {"GetShareHistory", "GetShareRetention", "SetReplicaKeep"},
 	"take a user's snapshot":                     {"CreateSnapshot"},
 	"keep an earlier state as a user's snapshot": {"CreateSnapshot at", "ManageSnapshot"},

@@ -25,19 +25,19 @@ func usesPlace(cmd *raftv1.Command) bool {
 		cmd.GetPurgeUnknownReplica().GetOrder().GetDataset() != ""
 }
 
-// datasetOf returns Replica.dataset for a new replica of s on host h. A copy has the owner's name below
+// DatasetOf returns Replica.dataset for a new replica of a share on host h. A copy has the owner's name below
 // its own pool, unless it is named or exists. That of a whole pool is POOL/HOST/POOL.
 // An agent that is not upgraded yet keeps it below its base.
-func (tx *txn) datasetOf(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) string {
-	owner, _ := tx.s.Replica(s.GetFencing().GetOwnerReplicaId())
+func (s *state) DatasetOf(asked *tarnv1.Replica, share *tarnv1.Share, h *tarnv1.Host) string {
+	owner, _ := s.Replica(share.GetFencing().GetOwnerReplicaId())
 	_, below, named := strings.Cut(owner.GetDataset(), "/")
 	switch {
-	case !s.GetInPlace() || !KeepsInPlace(h) || h.GetOffsite():
+	case !share.GetInPlace() || !KeepsInPlace(h) || h.GetOffsite():
 		return ""
 	case asked.GetManagedFrom() != "":
 		return asked.GetManagedFrom()
-	case asked.GetDataset() == "" && !named && IsBackup(s):
-		source, _ := tx.s.Host(owner.GetHostId())
+	case asked.GetDataset() == "" && !named && IsBackup(share):
+		source, _ := s.Host(owner.GetHostId())
 		return asked.GetPool() + "/" + source.GetName() + "/" + owner.GetPool()
 	case asked.GetDataset() != "" || !named:
 		return asked.GetDataset()
@@ -47,7 +47,7 @@ func (tx *txn) datasetOf(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 
 // checkPlace refuses a new replica whose dataset name is unusable on host h, or is another replica's.
 func (tx *txn) checkPlace(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *Error {
-	name := tx.datasetOf(asked, s, h)
+	name := tx.s.DatasetOf(asked, s, h)
 	switch {
 	case asked.GetDataset() != "" && !s.GetInPlace():
 		return refuseFor(cause.Unsupported, "dataset", "is for shares in place, as `tarn replicate` makes them")

@@ -62,6 +62,7 @@ func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRec
 		}
 	default:
 		member := tx.newMember(root, &tarnv1.TreeDataset{Name: said.GetMemberName(), Path: said.GetPath(), Encrypted: isEncrypted(said)})
+		tx.recoverPolicy(member, said)
 		member.Id, member.SizeGib, said = said.GetId(), said.GetSizeGib(), member
 	}
 	host, _, err := tx.placement(&tarnv1.Replica{HostId: c.GetHostId(), Pool: c.GetPool()})

@@ -68,6 +68,20 @@ func TestRecoveryFollowsTheCopy(t *testing.T) {
 	}
 }
 
+func TestRecoveredMemberHasItsOwnPolicy(t *testing.T) {
+	n, group := worldWithBox(t), newShare("group", "dr").GetShare()
+	n.do(&raftv1.SetCommandVersion{Version: Version14})
+	group.Tree, group.InPlace = &tarnv1.Tree{}, true
+	begin := recoveryOf(group, 7)
+	begin.Found = append(begin.Found, &raftv1.FoundCopy{
+		Share:  &tarnv1.Share{Id: "member", MemberName: "m", SizeGib: 1, ExtraSpecs: map[string]string{"tarn:keep": "10y:1mo"}},
+		Source: &tarnv1.Replica{Id: "far-m", HostId: "h5", Pool: "tank"},
+	})
+	if n.do(begin); !HasOwnPolicy(n.getShare("member")) || n.getShare("member").GetExtraSpecs()["tarn:keep"] != "10y:1mo" {
+		t.Error(n.getShare("member"))
+	}
+}
+
 func TestRecoveryTakesNoReplicaOfAnotherShare(t *testing.T) {
 	n, begin := worldWithBox(t), recoveryOf(newShare("unknown", "dr").GetShare(), 1)
 	begin.FromReplicaId, begin.Found[0].Source.Id = "s-r1", "s-r1"

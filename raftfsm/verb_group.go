@@ -144,6 +144,7 @@ func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica, orphan str
 		return false
 	}
 	r := tx.newReplica(asked, m, host)
+	tx.inheritKeep(m, r, beside)
 	r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	tx.putReplica(r)
 	return true

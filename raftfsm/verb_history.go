@@ -29,9 +29,21 @@ func (tx *txn) setReplicaKeep(c *raftv1.SetReplicaKeep) (*tarnv1.Replica, *Error
 	if Mirrored(s) {
 		return nil, tx.s.CheckMethod("SetReplicaKeep", "keep", s)
 	}
+	keep, own, err := tx.ownKeep(s, old, c)
+	if err != nil {
+		return nil, err
+	}
+	return tx.changeKeep(s, old, &tarnv1.Replica{Keep: keep, OwnKeep: own}, c.GetNow())
+}
+
+// changeKeep gives the replica old of s the keep and own_keep of asked.
+func (tx *txn) changeKeep(s *tarnv1.Share, old, asked *tarnv1.Replica, now bool) (*tarnv1.Replica, *Error) {
+	if err := tx.checkKeptNames("keep", s, old.GetKeep(), asked.GetKeep()); err != nil {
+		return nil, err
+	}
 	next := proto.CloneOf(old)
-	next.Keep = c.GetKeep()
-	tx.replaceKeep(next, extraspec.KeepText(s, old), extraspec.KeepText(s, next), c.GetNow())
+	next.Keep, next.OwnKeep = asked.GetKeep(), asked.GetOwnKeep()
+	tx.replaceKeep(next, extraspec.KeepText(s, old), extraspec.KeepText(s, next), now)
 	return tx.saveReplica(old, next), nil
 }
 

@@ -46,7 +46,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.checkReplicable(s); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(checkAdoption(s, asked), tx.checkMove(s, asked)); err != nil {
+	if err := cmp.Or(checkAdoption(s, asked), tx.checkMove(s, asked), tx.checkKeptNames("keep", s, "", asked.GetKeep())); err != nil {
 		return nil, err
 	}
 	host, pool, err := tx.placement(asked)

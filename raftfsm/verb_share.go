@@ -211,7 +211,7 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		Status: tarnv1.Status_STATUS_CREATING, AvailabilityZone: tx.zoneOf(h, asked.GetPool()),
 		Host: fullName(h, asked.GetPool()), HostId: h.GetId(), Pool: asked.GetPool(),
 		CreatedAt: tx.now, Metadata: asked.GetMetadata(), ManagedFrom: asked.GetManagedFrom(), ShareServer: asked.GetShareServer(),
-		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(), Dataset: tx.datasetOf(asked, s, h), Container: tx.containerOf(asked, s),
+		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(), Dataset: tx.s.DatasetOf(asked, s, h), Container: tx.containerOf(asked, s),
 	}
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING

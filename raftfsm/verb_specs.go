@@ -77,10 +77,13 @@ func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err 
 	if err := tx.applySpecs(next, c.GetPromise()); err != nil {
 		return nil, nil, err
 	}
-	if group, ok := tx.s.Share(old.GetGroupId()); ok && tx.s.changesOnlyAccess(old, c) {
+	if group, ok := tx.s.Share(old.GetGroupId()); ok && tx.s.changesOnlyOwnKeys(old, c) {
 		followSpecs(next, group, isEncrypted(old)) // a key that is reset gets the group's value, not the type's
 	}
 	if err := tx.checkAnonymousChange(old, next); err != nil {
+		return nil, nil, err
+	}
+	if err := tx.checkKeptNames("extra_specs."+extraspec.KeepKey, old, extraspec.KeepText(old, nil), extraspec.KeepText(next, nil)); err != nil {
 		return nil, nil, err
 	}
 	if err := tx.checkReplicationChange(old, next); err != nil {

@@ -56,6 +56,7 @@ const (
 	// It states the losses of a discarded log, and gives its retention policies a grace period.
 	// It adds unchecked losses, and a group's loss begins with the earliest of its members'.
 	// The source of a recovery cannot be unmanaged.
+	// It adds the rule keep:PREFIX. Members and their replicas keep retention policies of their own.
 	Version14 = 14
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version14
@@ -76,7 +77,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesAccessSpecs(cmd) || usesCleanStop(cmd) || usesUnencrypted(cmd) {
+	if usesAccessSpecs(cmd) || usesCleanStop(cmd) || usesUnencrypted(cmd) || usesPoliciesOf14(cmd) {
 		return Version14
 	}
 	if cmd.GetRemoveHost().GetAttested() || cmd.GetCommitSeal().GetAhead() ||

@@ -180,7 +180,7 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		err = adoption.ForeseeEncryption(ctx, e.Storage, e.Host.Root(pool), q, found)
 	}
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
-		err = adoption.ForeseeHistory(ctx, e.Storage, q, found)
+		err = e.addContents(ctx, q, found)
 	}
 	if err == nil && found.GetObstacle() == "" && !q.GetBackup() && hostparts.HasPaths(e.Host) {
 		err = e.addWays(ctx, q, found)
@@ -259,6 +259,9 @@ func (e *Examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 func (e *Examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	holders := map[uint64]string{}
 	for _, p := range e.Host.Pools {
+		if cmp.Or(q.GetCopyPool(), p.Name) != p.Name {
+			continue
+		}
 		all, err := e.Storage.VersionsBelow(ctx, p.Name)
 		if err != nil {
 			return nil, fmt.Errorf("list the snapshots of %s: %w", p.Name, err)

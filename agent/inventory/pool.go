@@ -113,6 +113,11 @@ func (p *Pool) Exports(ctx context.Context, root string) (map[string]zfs.Propert
 	return p.lister.PropertiesOf(ctx, []string{root}, zfs.PropShareNFS, zfs.PropShareSMB)
 }
 
+// Property returns a fresh listing of one property, for root and the datasets below it.
+func (p *Pool) Property(ctx context.Context, root, name string) (map[string]zfs.Properties, error) {
+	return p.lister.PropertiesOf(ctx, []string{root}, name)
+}
+
 // Changes returns the result of zfs.Host.Changes for the pool.
 func (p *Pool) Changes() zfs.Revision { return p.lister.Changes(p.Name()) }
 

@@ -204,7 +204,7 @@ func (h hearing) isDue(kind tarnv1.HeldOrderKind, about subject, detail string, 
 // policy returns the rules of a's policy, and those of earlier policies that are still held.
 func (h hearing) policy(a *tarnv1.Assignment, e *Entry) *tarnv1.KeepPolicy {
 	var asked []Rule
-	keep := &tarnv1.KeepPolicy{}
+	keep := &tarnv1.KeepPolicy{Prefixes: h.prefixes(a, e)}
 	for _, r := range a.GetKeep().GetRules() {
 		if r.GetUntil() != nil { // the hold time runs beside its grace period
 			keep.Rules = append(keep.Rules, r)
@@ -221,6 +221,26 @@ func (h hearing) policy(a *tarnv1.Assignment, e *Entry) *tarnv1.KeepPolicy {
 		keep.Rules = append(keep.Rules, &tarnv1.KeepRule{UpTo: durationpb.New(r.UpTo), Every: durationpb.New(r.Every)})
 	}
 	return keep
+}
+
+// prefixes is policy for the rules keep:PREFIX.
+func (h hearing) prefixes(a *tarnv1.Assignment, e *Entry) (all []*tarnv1.KeptPrefix) {
+	var asked []string
+	for _, k := range a.GetKeep().GetPrefixes() {
+		if k.GetUntil() != nil {
+			all = append(all, k)
+		} else {
+			asked = append(asked, k.GetPrefix())
+		}
+	}
+	e.Prefixes = slices.DeleteFunc(e.Prefixes, func(old string) bool {
+		return extraspec.HasAnyPrefix(old, asked) || h.isDue(tarnv1.HeldOrderKind_HELD_ORDER_KIND_POLICY, a, extraspec.PrefixRule(old), "")
+	})
+	e.Prefixes = append(e.Prefixes, asked...)
+	for _, prefix := range e.Prefixes {
+		all = append(all, &tarnv1.KeptPrefix{Prefix: prefix})
+	}
+	return all
 }
 
 // coveredBy reports whether other keeps all that r keeps.

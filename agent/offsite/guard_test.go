@@ -222,6 +222,22 @@ func TestRecoveredPolicyKeepsAllThatTheRulesKeep(t *testing.T) {
 	})
 }
 
+func TestRuleForNamesEndsAfterTheHoldTime(t *testing.T) {
+	b, without := newBox(t, t.TempDir()), secondary("30d:1d")
+	b.hear(0, secondary("30d:1d,keep:before-"))
+	b.hear(day, without)
+	b.boot()
+	if got := b.hear(hold-time.Second, without).GetKeep().GetPrefixes(); len(got) != 1 || len(b.Report()) != 1 {
+		t.Errorf("within the hold time it has %v, and reports %v", got, b.Report())
+	}
+	if got := b.ledger.Replicas["r"].policy(); got != "30d:1d,keep:before-" {
+		t.Errorf("a recovery gives the copy the policy %q", got)
+	}
+	if got := b.hear(time.Second, without).GetKeep().GetPrefixes(); len(got) != 0 {
+		t.Errorf("after the hold time it has %v", got)
+	}
+}
+
 func TestStoppedCopyIsNotedUntilItIsTakenUpAgain(t *testing.T) {
 	b, labelled := newBox(t, t.TempDir()), secondary("90d:1d")
 	labelled.Label = &tarnv1.CopyLabel{Name: "home", Path: "/home"}

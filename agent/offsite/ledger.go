@@ -18,6 +18,7 @@ import (
 
 	"tarn/agent/retention"
 	"tarn/internal/durable"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -48,6 +49,8 @@ type Entry struct {
 	ShareName string `json:"share_name"`
 	// Rules are those of the present policy, and of earlier ones whose hold time has not passed.
 	Rules []Rule `json:"rules,omitempty"`
+	// Prefixes are the same for the rules keep:PREFIX.
+	Prefixes []string `json:"prefixes,omitempty"`
 	// Snapshots has the ids of users' snapshots, with the deleted ones that may still be here.
 	Snapshots map[string]bool `json:"snapshots,omitempty"`
 	// Heads are samples of the newest snapshot, oldest first. At most the first is older than the hold time.
@@ -88,6 +91,12 @@ func (e *Entry) policy() string {
 			texts = texts[1:]
 		}
 		texts, older = slices.Insert(texts, 0, retention.RuleText(r.UpTo, r.Every)), r
+	}
+	if len(texts) == 0 && len(e.Prefixes) > 0 { // a policy needs a rule of this kind
+		texts = []string{retention.RuleText(time.Second, 0)}
+	}
+	for _, prefix := range e.Prefixes {
+		texts = append(texts, extraspec.PrefixRule(prefix))
 	}
 	return strings.Join(texts, ",")
 }

@@ -114,6 +114,7 @@ const (
 	whyFormer    = tarnv1.RetentionReason_RETENTION_REASON_FORMER_POLICY
 	whyEarlier   = tarnv1.RetentionReason_RETENTION_REASON_EARLIER
 	whyInherited = tarnv1.RetentionReason_RETENTION_REASON_INHERITED
+	whyNamed     = tarnv1.RetentionReason_RETENTION_REASON_NAMED
 	whyHoldTime  = tarnv1.RetentionReason_RETENTION_REASON_HOLD_TIME
 )
 
@@ -215,7 +216,7 @@ func refusalReason(text string) reason {
 }
 
 // ownerReasons returns the reason if retention does not manage a snapshot: it belongs to a user, a
-// divergent copy or another tool, is older than the adoption, or is inherited. It returns nil for a
+// divergent copy or another tool, is kept by its name, is older than the adoption, or is inherited. It returns nil for a
 // snapshot that retention may remove.
 func (in input) ownerReasons(s zfs.Version) []reason {
 	switch {
@@ -223,6 +224,8 @@ func (in input) ownerReasons(s zfs.Version) []reason {
 		return []reason{{kind: whyUser}}
 	case strings.HasPrefix(s.Name, naming.DivergentPrefix):
 		return []reason{{kind: whyDivergent}}
+	case in.policy.ruleForName(s) != "":
+		return []reason{{whyNamed, in.policy.ruleForName(s)}}
 	case !in.policy.removable(s):
 		return []reason{{kind: whyForeign}}
 	case s.CreateTXG <= in.earlier && in.earlier > 0:

@@ -157,6 +157,9 @@ func Kept(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time, sparse b
 		for guid := range part.grid(versions, now) {
 			kept[guid] = true
 		}
+		for guid := range part.named(versions) {
+			kept[guid] = true
+		}
 	}
 	return kept
 }

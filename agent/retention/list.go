@@ -38,6 +38,7 @@ func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.Snapsh
 		out.Snapshots, listed[v.GUID] = append(out.Snapshots, s), s
 	}
 	in.listRules(a.GetKeep().GetRules(), listed)
+	in.listPrefixes(a.GetKeep().GetPrefixes(), listed)
 	for repeat, first := range p.originals(versions.Snapshots()) {
 		listed[repeat].SameFilesAs = uint64(first)
 	}
@@ -76,6 +77,18 @@ func (in input) listRules(rules []*tarnv1.KeepRule, listed map[zfs.GUID]*tarnv1.
 		alone.rules = []keepRule{rule}
 		for guid := range alone.grid(snaps, in.now) {
 			keepFor(listed[guid], rule.upTo, rule.every, r.GetUntil())
+		}
+	}
+}
+
+// listPrefixes applies each rule keep:PREFIX to the listed snapshots.
+func (in input) listPrefixes(rules []*tarnv1.KeptPrefix, listed map[zfs.GUID]*tarnv1.ListedSnapshot) {
+	for _, r := range rules {
+		if !inForce(r.GetUntil(), in.now) {
+			continue
+		}
+		for guid := range (policy{prefixes: []string{r.GetPrefix()}}).named(in.versions) {
+			keepFor(listed[guid], forever, 0, r.GetUntil())
 		}
 	}
 }

@@ -1,12 +1,14 @@
 package retention
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"tarn/agent/naming"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -16,6 +18,8 @@ type policy struct {
 	rules []keepRule
 	// claims are name prefixes of other tools' snapshots that the policy also manages.
 	claims []string
+	// prefixes begin the names of other tools' snapshots that stay at any age.
+	prefixes []string
 	// received identifies the snapshots that tarn received from another replica. The policy manages
 	// those too.
 	received Periods
@@ -44,7 +48,36 @@ func policyOf(m *tarnv1.KeepPolicy, now time.Time, received Periods) policy {
 			p.former = append(p.former, policy{rules: []keepRule{rule}, claims: p.claims, received: received})
 		}
 	}
+	for _, k := range m.GetPrefixes() {
+		switch {
+		case k.GetUntil() == nil:
+			p.prefixes = append(p.prefixes, k.GetPrefix())
+		case now.Before(k.GetUntil().AsTime()):
+			p.former = append(p.former, policy{prefixes: []string{k.GetPrefix()}})
+		}
+	}
 	return p
+}
+
+// ruleForName returns the rule that keeps s by its name, or "".
+func (p policy) ruleForName(s zfs.Version) string {
+	for _, prefix := range p.prefixes {
+		if strings.HasPrefix(s.Name, prefix) && s.Kind == zfs.KindSnapshot && seriesOf(s.Name) == ofOthers {
+			return extraspec.PrefixRule(prefix)
+		}
+	}
+	return ""
+}
+
+// named returns the snapshots that p keeps by their names, each with the text of the rule.
+func (p policy) named(snaps []zfs.Version) map[zfs.GUID]string {
+	rules := map[zfs.GUID]string{}
+	for _, s := range snaps {
+		if rule := p.ruleForName(s); rule != "" {
+			rules[s.GUID] = rule
+		}
+	}
+	return rules
 }
 
 // KeepsHistory reports whether a policy has a rule that is in force.
@@ -56,6 +89,10 @@ func KeepsHistory(m *tarnv1.KeepPolicy) bool {
 func (p policy) waiting(snaps []zfs.Version, now time.Time) map[zfs.GUID]string {
 	rules := map[zfs.GUID]string{}
 	for _, former := range p.former {
+		if len(former.prefixes) > 0 {
+			maps.Copy(rules, former.named(snaps))
+			continue
+		}
 		for guid := range former.grid(snaps, now) {
 			rules[guid] = former.ruleText(0)
 		}
@@ -117,6 +154,9 @@ func (p policy) text() string {
 	}
 	for _, c := range p.claims {
 		parts = append(parts, "claim:"+c)
+	}
+	for _, prefix := range p.prefixes {
+		parts = append(parts, extraspec.PrefixRule(prefix))
 	}
 	return strings.Join(parts, ",")
 }

@@ -222,6 +222,7 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 				h.FormerKeeps = append(h.FormerKeeps, former)
 			}
 		}
+		h.MemberPolicies = memberPolicies(v, share, r)
 		if c.checkLeading() == nil {
 			h.Extent, h.KeyMissing = c.extent(v, share, r), c.lacksKey(v, share, r)
 		}
@@ -229,6 +230,19 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 			h.Host = r.GetHost()
 		}
 		all = append(all, h)
+	}
+	return all
+}
+
+// memberPolicies returns the policies that the members of a group have of their own, beside its replica r.
+func memberPolicies(v *raftfsm.View, group *tarnv1.Share, r *tarnv1.Replica) (all []*tarnv1.MemberPolicy) {
+	for _, m := range v.MembersOf(group) {
+		beside := v.Beside(m, r)
+		if apart := raftfsm.KeepsApart(beside, r); apart || beside != nil && beside.GetKeep() == "" && raftfsm.HasOwnPolicy(m) {
+			all = append(all, &tarnv1.MemberPolicy{
+				Name: m.GetName(), Keep: extraspec.KeepText(m, beside), OfReplica: apart, Replaceable: v.CommandVersion() < raftfsm.Version14,
+			})
+		}
 	}
 	return all
 }

@@ -57,7 +57,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		q.Tree = &tarnv1.Tree{Container: found.GetContainer()}
 	}
 	if q.GetDataset() == "" {
-		q.CopyOf = found.GetGuids()
+		q.CopyOf, q.CopyPool = found.GetGuids(), req.GetCopyPool()
 	}
 	if err == nil && req.GetCopyHost() != "" && (q.GetDataset() != "" || len(q.GetCopyOf()) > 0) {
 		out.Copy, err = s.findCopy(ctx, v, req, q)
@@ -88,6 +88,11 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
 		return nil, err
+	}
+	if req.GetFromDataset() == "" {
+		if req, err = s.atDefaultPlace(v, gate.From(ctx), req); err != nil {
+			return nil, err
+		}
 	}
 	cmd, wanted, err := planReplica(v, gate.From(ctx), &tarnv1.CreateReplicaRequest{
 		ShareId: req.GetShareId(), OnlyHost: req.GetOnlyHost(), FromDataset: req.GetFromDataset(),
@@ -120,9 +125,34 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	}
 	out.Base = proto.CloneOf(answer.GetBase())
 	if out.GetBase().GetKind() == "unrelated" {
-		out.Finding.Obstacle = "the dataset has no snapshot in common with the share's active replica: replicate it first, or create the replica without it"
+		out.Finding.Obstacle = "the dataset has no snapshot in common with the share's active replica"
 	}
 	return out, nil
+}
+
+// atDefaultPlace returns req for the pool and the dataset that a new copy would get.
+func (s *replicas) atDefaultPlace(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageReplicaPreviewRequest) (*tarnv1.ManageReplicaPreviewRequest, error) {
+	create := &tarnv1.CreateReplicaRequest{ShareId: req.GetShareId(), OnlyHost: req.GetOnlyHost(), AvailabilityZone: req.GetAvailabilityZone()}
+	_, wanted, err := planReplica(v, who, create)
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := s.placer.place(wanted)
+	if err != nil { // the dataset may be there, and take the room
+		wanted.InPlace = true
+		chosen, err = s.placer.place(wanted)
+	}
+	if s.placer.forget(); err != nil {
+		return nil, err
+	}
+	share, _ := v.Share(req.GetShareId())
+	host, _ := v.Host(chosen.HostID)
+	req = proto.CloneOf(req)
+	req.OnlyHost, req.FromDataset = chosen.FullName, v.DatasetOf(&tarnv1.Replica{Pool: chosen.Pool}, share, host)
+	if req.GetFromDataset() == "" {
+		return nil, gate.Refused(cause.Unsupported, "from_dataset", "must be given, since a new copy of this share has no name of its own there")
+	}
+	return req, nil
 }
 
 // previewAdoption runs the scheduler's checks without reserving space, and then asks the chosen host

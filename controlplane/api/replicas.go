@@ -14,6 +14,7 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
 	"tarn/internal/cause"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -103,6 +104,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		Existing:         existingPlacements(siblings),
 		OnePath:          raftfsm.HasOnePath(share) && !raftfsm.IsLocalCopy(verb.GetReplica()),
 		Unreachable:      v.Unreachable(share),
+		KeepsNames:       extraspec.KeepsNames(req.GetKeep()) || v.KeepsNames(share),
 	}, nil
 }
 
@@ -324,7 +326,7 @@ func (s *replicas) UnsetReplicaMetadata(ctx context.Context, req *tarnv1.UnsetMe
 // SetReplicaKeep implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKeepRequest) (*tarnv1.Replica, error) {
 	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{
-		SetReplicaKeep: &raftv1.SetReplicaKeep{Id: req.GetId(), Keep: req.GetKeep(), Now: req.GetNow()},
+		SetReplicaKeep: &raftv1.SetReplicaKeep{Id: req.GetId(), Keep: req.GetKeep(), Now: req.GetNow(), FollowGroup: req.GetFollowGroup()},
 	}})
 }
 

@@ -85,7 +85,7 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 				q.Keep = extraspec.Keep(share, r)
 			}
 			for _, m := range v.MembersOf(share) {
-				if beside := v.Beside(m, r); raftfsm.HasData(beside) && !ownPolicy(beside) {
+				if beside := v.Beside(m, r); raftfsm.HasData(beside) && !ownPolicy(beside) && !escapesTrial(v, req, m, r) {
 					q.MemberReplicaIds = append(q.MemberReplicaIds, beside.GetId())
 				}
 			}
@@ -97,6 +97,17 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 		})
 	}
 	return out, group.Wait()
+}
+
+// escapesTrial reports whether a member would keep its own policy if the group, or its replica r, got the one that req tries.
+func escapesTrial(v *raftfsm.View, req *tarnv1.GetShareRetentionRequest, member *tarnv1.Share, r *tarnv1.Replica) bool {
+	switch {
+	case req.Keep == nil || v.CommandVersion() < raftfsm.Version14:
+		return false
+	case req.GetOfShare():
+		return raftfsm.HasOwnPolicy(member)
+	}
+	return raftfsm.KeepsApart(v.Beside(member, r), r)
 }
 
 // previewRetention asks the host of one replica for a dry run of retention.
@@ -127,7 +138,10 @@ func redactRetention(r *tarnv1.ReplicaRetention) {
 	}
 	for _, s := range r.GetPreview().GetSnapshots() {
 		for _, c := range s.GetCauses() {
-			if c.GetReason() != tarnv1.RetentionReason_RETENTION_REASON_POLICY && c.GetReason() != tarnv1.RetentionReason_RETENTION_REASON_FORMER_POLICY {
+			switch c.GetReason() {
+			case tarnv1.RetentionReason_RETENTION_REASON_POLICY, tarnv1.RetentionReason_RETENTION_REASON_FORMER_POLICY,
+				tarnv1.RetentionReason_RETENTION_REASON_NAMED:
+			default:
 				c.Detail = ""
 			}
 		}

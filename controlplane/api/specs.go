@@ -103,6 +103,9 @@ type specsPlan struct {
 
 func planSpecs(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.SetShareSpecsRequest) *specsPlan {
 	kind, _ := v.ShareType(share.GetShareTypeId())
+	if group, ok := v.Share(share.GetGroupId()); ok && raftfsm.IsMember(share) && !req.GetFollowType() {
+		kind = &tarnv1.ShareType{ExtraSpecs: group.GetExtraSpecs()} // a key that is reset gets the group's value
+	}
 	specs, own := wantedSpecs(share, kind, req)
 	p := &specsPlan{report: &tarnv1.ShareSpecsChange{
 		ShareId: share.GetId(), ShareName: share.GetName(), ProjectId: share.GetProjectId(), Revision: share.GetRevision(),

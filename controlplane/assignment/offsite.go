@@ -81,6 +81,8 @@ func Label(view *raftfsm.View, s *tarnv1.Share) *tarnv1.CopyLabel {
 	if !raftfsm.IsMember(s) { // a member has those of its group
 		label.ExtraSpecs = maps.Clone(s.GetExtraSpecs())
 		maps.DeleteFunc(label.ExtraSpecs, func(key, _ string) bool { return !slices.Contains(LabelledSpecs, key) })
+	} else if raftfsm.HasOwnPolicy(s) {
+		label.ExtraSpecs = map[string]string{extraspec.KeepKey: cmp.Or(extraspec.KeepText(s, nil), extraspec.KeepNone)}
 	}
 	return label
 }

@@ -49,7 +49,9 @@ func addInquiryRules(r rules) {
 	on(r, func(*checker, *tarnv1.GetScrapeTargetRequest) {})
 	on(r, func(c *checker, m *tarnv1.SetReplicaKeepRequest) {
 		c.id("id", m.GetId())
-		c.keep(m.GetKeep())
+		if c.keep(m.GetKeep()); m.GetFollowGroup() && m.GetKeep() != "" {
+			c.fail("follow_group", "cannot be combined with keep")
+		}
 	})
 	on(r, func(c *checker, m *tarnv1.SetReplicaOffsiteRequest) {
 		c.id("id", m.GetId())

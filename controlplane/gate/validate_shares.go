@@ -187,8 +187,10 @@ func addReplicaRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.UnmanageReplicaRequest) { c.id("id", m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.ManageReplicaPreviewRequest) {
 		c.id("share_id", m.GetShareId())
-		c.name("only_host", m.GetOnlyHost())
-		c.dataset("from_dataset", m.GetFromDataset())
+		if m.GetFromDataset()+m.GetOnlyHost() != "" {
+			c.name("only_host", m.GetOnlyHost())
+		}
+		c.optionalDataset("from_dataset", m.GetFromDataset())
 		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.ListReplicasRequest) {

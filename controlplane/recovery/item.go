@@ -212,8 +212,11 @@ func (r *planner) found(item *Item, c *tarnv1.StoredCopy, newID func() string) *
 	if f.Dataset = item.GetDataset(); label.GetMemberName() != "" {
 		f.Dataset += "/" + label.GetMemberName()
 	}
-	if item.SendsRaw(c) {
-		f.Share.ExtraSpecs = map[string]string{extraspec.EncryptionKey: "true"}
+	if f.Share.ExtraSpecs = (map[string]string{}); item.SendsRaw(c) {
+		f.Share.ExtraSpecs[extraspec.EncryptionKey] = "true"
+	}
+	if own := validKeep(label.GetExtraSpecs()[extraspec.KeepKey]); own != "" && label.GetMemberName() != "" {
+		f.Share.ExtraSpecs[extraspec.KeepKey] = own
 	}
 	// A copy goes on while it is lent. Only an off-site host is sure to keep its present state until that is sent.
 	if f.Source.Keep = validKeep(c.GetKeep()); !r.eachGoesOn(item) && len(item.copies) > 1 && (r.From.GetOffsite() || isAhead(c)) {

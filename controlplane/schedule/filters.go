@@ -62,6 +62,9 @@ func (r *Request) matchedSpecs() []spec {
 	if extraspec.HasAnonymous(r.ExtraSpecs) {
 		specs = append(specs, spec{key: extraspec.AnonUIDKey, capability: extraspec.AnonUIDKey, want: "<is> true"})
 	}
+	if r.KeepsNames || extraspec.KeepsNames(r.ExtraSpecs[extraspec.KeepKey]) {
+		specs = append(specs, spec{key: extraspec.KeepKey, capability: extraspec.KeepsNamesCapability, want: "<is> true"})
+	}
 	protocol := false
 	for key, want := range r.ExtraSpecs {
 		capability := matchedKey(key)
@@ -272,6 +275,9 @@ func (s *search) backupRefusal(caps *capabilitySet) string {
 func specReason(sp spec, have string, known bool) string {
 	if sp.key == extraspec.PoolEncryptionKey {
 		return needsPoolKey
+	}
+	if sp.key == extraspec.KeepKey {
+		return "its agent does not know the rule keep:PREFIX yet: upgrade tarn there"
 	}
 	if sp.key == extraspec.AnonUIDKey {
 		return "its agent cannot choose the anonymous user yet (tarn:anonuid, tarn:anongid): upgrade tarn there"

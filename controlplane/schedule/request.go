@@ -7,8 +7,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// ReplacesKey is the metadata key of a replica that a drain made. Its value is the id of the replica that it replaces.
-const ReplacesKey = "tarn:replaces"
+// ReplacesKey is extraspec.ReplacesKey.
+const ReplacesKey = extraspec.ReplacesKey
 
 // PoolRef names one pool of one host.
 type PoolRef struct {
@@ -46,6 +46,8 @@ type Request struct {
 	InPlace bool
 	// OnePath is true if all replicas are mounted at the same path, so that they need different hosts.
 	OnePath bool
+	// KeepsNames is true if a policy beside that in ExtraSpecs has a rule keep:PREFIX.
+	KeepsNames bool
 	// Active is the pool of the share's active replica. Set for further replicas.
 	Active *PoolRef
 	// Existing are the share's replicas, the active one included.

@@ -29,6 +29,7 @@ type replication struct {
 	api *client.Client
 	// req is a copy of the request, in which the call fills in its choices.
 	req      *tarnv1.ReplicateDatasetRequest
+	dryRun   bool
 	from, to *tarnv1.Host
 	// pool is the copy's pool; empty for any.
 	pool string
@@ -43,7 +44,7 @@ type replication struct {
 
 // ReplicateDataset implements ShareService.ReplicateDataset.
 func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
-	r := &replication{api: api, req: proto.CloneOf(req)}
+	r := &replication{api: api, req: proto.CloneOf(req), dryRun: req.GetDryRun()}
 	r.req.DryRun, r.req.Name = false, cmp.Or(req.GetName(), path.Base(req.GetDataset()))
 	if req.GetInto() != "" && r.copyDataset() != "" {
 		return nil, refuse(connect.CodeInvalidArgument, "--into names a new copy, and --copy one that exists").next("give one of them")
@@ -109,7 +110,7 @@ func (r *replication) chooseTree() error {
 		below, ok := strings.CutPrefix(strings.TrimSuffix(pattern, "/"), r.req.GetDataset()+"/")
 		if !ok {
 			return refuse(connect.CodeInvalidArgument, "--exclude %s names nothing below %s", pattern, r.req.GetDataset()).
-				next("give full names of datasets, as in '%s/*/cache'", r.req.GetDataset())
+				next("give full names of datasets, as in '%s/*/cache'; this is no regular expression", r.req.GetDataset())
 		}
 		r.tree.Exclude = append(r.tree.Exclude, below)
 	}
@@ -168,9 +169,13 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 	if err == nil {
 		err = r.checkKind(s)
 	}
-	if r.resume(s); err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
+	r.resume(s)
+	if err == nil && (r.req.GetCopy() == "" || r.req.GetCopy() == NoCopy && r.dryRun) {
+		err = r.continueInPlace(ctx, s)
+	}
+	if err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
-			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
+			next("add --into with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
 	}
 	return s, err
 }

@@ -23,12 +23,16 @@ import (
 // plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
 // error.
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
+	keepsNames := extraspec.KeepsNames(r.req.GetKeep()) || extraspec.KeepsNames(r.req.GetKeepCopy())
 	for _, h := range []*tarnv1.Host{r.from, r.to} {
 		if r.req.GetBackup() && h.GetCapabilities()[extraspec.BackupKey] != "true" {
 			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a backup yet", h.GetName()).next("upgrade tarn there")
 		}
 		if r.req.GetOneInstant() && !h.GetOffsite() && h.GetCapabilities()[extraspec.OneInstantKey] != "true" {
 			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a tree at one instant yet", h.GetName()).next("upgrade tarn there")
+		}
+		if keepsNames && h.GetCapabilities()[extraspec.KeepsNamesCapability] != "true" {
+			return nil, refused(cause.NeedsUpgrade, "the agent of %s does not know the rule keep:PREFIX yet", h.GetName()).next("upgrade tarn there")
 		}
 	}
 	plan, err := r.planWith(ctx, "")
@@ -94,8 +98,8 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	if ask.Offsite = r.req.GetBackup() && r.to.GetOffsite(); r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
-	if _, below, _ := strings.Cut(r.req.GetDataset(), "/"); r.from == r.to && r.req.GetCopy()+r.req.GetInto() == "" {
-		r.req.Into = path.Join(r.pool, cmp.Or(below, r.req.GetDataset())) // a search for the copy would find the dataset itself
+	if r.from == r.to && r.req.GetCopy()+r.req.GetInto() == "" {
+		r.findLocalCopy(ctx, ask)
 	}
 	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)

@@ -14,8 +14,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// claimWord begins the parts of tarn:keep that name prefixes of foreign snapshots.
-const claimWord = "claim"
+// These words begin the parts of tarn:keep that name prefixes of foreign snapshots.
+const (
+	claimWord = "claim"
+	keepWord  = "keep"
+)
+
+// KeepsNamesCapability is the capability of hosts that obey the rule keep:PREFIX.
+const KeepsNamesCapability = "keeps_names"
 
 // KeepNone is the policy that keeps the newest snapshots only.
 const KeepNone = "none"
@@ -26,7 +32,7 @@ const KeepAll = "36500d:all"
 // KeepGrace is how long a replaced policy goes on protecting its states.
 const KeepGrace = 24 * time.Hour
 
-// maxKeepParts bounds the rules and claims of a policy.
+// maxKeepParts bounds the parts of a policy.
 const maxKeepParts = 32
 
 // longestAge is the largest age in a rule, about a century. In effect it means forever.
@@ -39,6 +45,8 @@ type KeepPolicy struct {
 	// Claims are prefixes of names. Retention may also remove snapshots with such names, which
 	// tarn did not make.
 	Claims []string
+	// Prefixes begin the names of snapshots that tarn did not make, and that stay at any age. They outrank Claims.
+	Prefixes []string
 }
 
 // KeepRule keeps the state at each boundary between two intervals.
@@ -51,14 +59,32 @@ type KeepRule struct {
 
 // Message returns the policy as agents receive it; nil for the zero policy.
 func (p KeepPolicy) Message() *tarnv1.KeepPolicy {
-	if len(p.Rules) == 0 && len(p.Claims) == 0 {
+	if p.parts() == 0 {
 		return nil
 	}
 	m := &tarnv1.KeepPolicy{Claims: p.Claims}
 	for _, r := range p.Rules {
 		m.Rules = append(m.Rules, &tarnv1.KeepRule{UpTo: durationpb.New(r.For), Every: durationpb.New(r.Every)})
 	}
+	for _, prefix := range p.Prefixes {
+		m.Prefixes = append(m.Prefixes, &tarnv1.KeptPrefix{Prefix: prefix})
+	}
 	return m
+}
+
+func (p KeepPolicy) parts() int { return len(p.Rules) + len(p.Claims) + len(p.Prefixes) }
+
+// PrefixRule returns the rule that keeps the snapshots whose names begin with prefix.
+func PrefixRule(prefix string) string { return keepWord + ":" + prefix }
+
+// HasAnyPrefix reports whether one of prefixes begins name.
+func HasAnyPrefix(name string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// KeepsNames reports whether a policy has a rule keep:PREFIX, which builds before command version 14 do not know.
+func KeepsNames(policy string) bool {
+	return strings.Contains(policy, keepWord+":") && len(storedKeep(policy).Prefixes) > 0
 }
 
 // Covers reports whether r keeps all that other keeps.
@@ -72,7 +98,8 @@ func (p KeepPolicy) beyond(next KeepPolicy) KeepPolicy {
 		Rules: slices.DeleteFunc(slices.Clone(p.Rules), func(old KeepRule) bool {
 			return slices.ContainsFunc(next.Rules, func(r KeepRule) bool { return r.Covers(old) })
 		}),
-		Claims: slices.DeleteFunc(slices.Clone(next.Claims), func(claim string) bool { return slices.Contains(p.Claims, claim) }),
+		Claims:   slices.DeleteFunc(slices.Clone(next.Claims), func(claim string) bool { return slices.Contains(p.Claims, claim) }),
+		Prefixes: slices.DeleteFunc(slices.Clone(p.Prefixes), func(old string) bool { return HasAnyPrefix(old, next.Prefixes) }),
 	}
 }
 
@@ -103,7 +130,10 @@ func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
 		for _, rule := range more.GetRules() {
 			rule.Until = former.GetUntil()
 		}
-		m.Rules = append(more.GetRules(), m.GetRules()...)
+		for _, prefix := range more.GetPrefixes() {
+			prefix.Until = former.GetUntil()
+		}
+		m.Rules, m.Prefixes = append(more.GetRules(), m.GetRules()...), append(m.Prefixes, more.GetPrefixes()...)
 		for _, claim := range more.GetClaims() {
 			m.Claims = slices.DeleteFunc(slices.Clone(m.GetClaims()), func(c string) bool { return c == claim })
 			m.LaterClaims, m.LaterClaimsAt = append(m.LaterClaims, claim), former.GetUntil()
@@ -120,37 +150,59 @@ func KeepText(share *tarnv1.Share, r *tarnv1.Replica) string {
 
 // ParseKeep parses a policy such as "1h:all,24h:1h,30d:1d". This one keeps all snapshots up to the age
 // of an hour, then one an hour up to a day, then one a day up to thirty days. "claim:PREFIX"
-// extends the rules to snapshots with that prefix that tarn did not make.
+// extends the rules to snapshots with that prefix that tarn did not make, and "keep:PREFIX" keeps such snapshots.
 func ParseKeep(s string) (KeepPolicy, error) {
+	p, err := parseKeep(s)
+	if errors.Is(err, errOrder) {
+		if better := withoutNeedlessRules(s); better != "" {
+			err = fmt.Errorf("%w. This policy reaches as far, and at least as densely: %s", err, better)
+		}
+	}
+	return p, err
+}
+
+func parseKeep(s string) (KeepPolicy, error) {
 	var p KeepPolicy
 	if strings.EqualFold(strings.TrimSpace(s), KeepNone) {
 		return p, nil
 	}
 	for part := range strings.SplitSeq(s, ",") {
-		part = strings.TrimSpace(part)
-		if len(p.Rules)+len(p.Claims) == maxKeepParts {
-			return KeepPolicy{}, fmt.Errorf("has more than %d parts", maxKeepParts)
-		}
-		if prefix, ok := strings.CutPrefix(part, claimWord+":"); ok {
-			if err := checkClaim(prefix); err != nil {
-				return KeepPolicy{}, err
-			}
-			p.Claims = append(p.Claims, prefix)
-			continue
-		}
-		rule, err := parseRule(part)
-		if err != nil {
+		if err := p.add(strings.TrimSpace(part)); err != nil {
 			return KeepPolicy{}, err
 		}
-		if err := p.checkOrder(rule); err != nil {
-			return KeepPolicy{}, fmt.Errorf("%w; %q does not", err, part)
-		}
-		p.Rules = append(p.Rules, rule)
 	}
 	if len(p.Rules) == 0 {
 		return KeepPolicy{}, errors.New("must have at least one AGE:DISTANCE such as 24h:1h")
 	}
 	return p, nil
+}
+
+// add appends one part of a policy's text to p.
+func (p *KeepPolicy) add(part string) error {
+	switch word, prefix, _ := strings.Cut(part, ":"); {
+	case p.parts() == maxKeepParts:
+		return fmt.Errorf("has more than %d parts", maxKeepParts)
+	case !namesPrefix(part):
+	case word == claimWord:
+		p.Claims = append(p.Claims, prefix)
+		return checkPrefix(word, prefix)
+	default:
+		p.Prefixes = append(p.Prefixes, prefix)
+		return checkPrefix(word, prefix)
+	}
+	rule, err := parseRule(part)
+	if err != nil {
+		return err
+	}
+	if n := len(p.Rules); n > 0 && (rule.For <= p.Rules[n-1].For || rule.Every < p.Rules[n-1].Every) {
+		return fmt.Errorf("%w; %q does not", errOrder, part)
+	}
+	p.Rules = append(p.Rules, rule)
+	return nil
+}
+
+func namesPrefix(part string) bool {
+	return strings.HasPrefix(part, claimWord+":") || strings.HasPrefix(part, keepWord+":")
 }
 
 func parseRule(part string) (rule KeepRule, err error) {
@@ -167,12 +219,37 @@ func parseRule(part string) (rule KeepRule, err error) {
 	return rule, nil
 }
 
-// checkOrder checks that rule may follow the last rule of p.
-func (p KeepPolicy) checkOrder(rule KeepRule) error {
-	if n := len(p.Rules); n > 0 && (rule.For <= p.Rules[n-1].For || rule.Every < p.Rules[n-1].Every) {
-		return errors.New("ages and distances must grow from rule to rule")
+var errOrder = errors.New("ages and distances must grow from rule to rule")
+
+// withoutNeedlessRules returns a policy with its rules in order, and without those beside which another is as long and as
+// dense. It returns "" if the policy has other faults, too.
+func withoutNeedlessRules(policy string) string {
+	parsed := func(part string) KeepRule {
+		r, _ := parseRule(part) // the loop below checks each part
+		return r
 	}
-	return nil
+	rules := rulesOf(policy)
+	slices.SortStableFunc(rules, func(a, b string) int {
+		return cmp.Or(cmp.Compare(parsed(b).For, parsed(a).For), cmp.Compare(parsed(a).Every, parsed(b).Every))
+	})
+	var needed []string
+	for _, part := range rules {
+		if r, err := parseRule(part); err != nil {
+			return ""
+		} else if len(needed) == 0 || r.Every < parsed(needed[0]).Every {
+			needed = slices.Insert(needed, 0, part)
+		}
+	}
+	for part := range strings.SplitSeq(policy, ",") {
+		if part = strings.TrimSpace(part); namesPrefix(part) {
+			needed = append(needed, part)
+		}
+	}
+	better := strings.Join(needed, ",")
+	if _, err := parseKeep(better); err != nil {
+		return ""
+	}
+	return better
 }
 
 // CheckTypedKeep is ParseKeep for a policy that a person has just typed. It also refuses a rule whose distance exceeds
@@ -187,10 +264,10 @@ func CheckTypedKeep(s string) error {
 	return err
 }
 
-// rulesOf returns the parts of a policy that are no claims.
+// rulesOf returns the parts of a policy that have the form AGE:DISTANCE.
 func rulesOf(policy string) (rules []string) {
 	for part := range strings.SplitSeq(policy, ",") {
-		if part = strings.TrimSpace(part); !strings.HasPrefix(part, claimWord+":") {
+		if part = strings.TrimSpace(part); !namesPrefix(part) {
 			rules = append(rules, part)
 		}
 	}
@@ -214,17 +291,17 @@ func UsesCalendar(policy string) bool {
 	return false
 }
 
-// checkClaim validates the prefix of a claim. It refuses one that would match tarn's own snapshots,
+// checkPrefix validates the prefix that follows word. It refuses one that would match tarn's own snapshots,
 // which include those of users.
-func checkClaim(prefix string) error {
+func checkPrefix(word, prefix string) error {
 	if len(prefix) < 2 || len(prefix) > 64 {
-		return fmt.Errorf("claim:PREFIX needs a prefix of 2 to 64 characters; %q is not", prefix)
+		return fmt.Errorf("%s:PREFIX needs a prefix of 2 to 64 characters; %q is not", word, prefix)
 	}
 	if strings.HasPrefix(prefix, "tarn") || strings.HasPrefix("tarn", prefix) {
-		return fmt.Errorf("claim:%s would cover tarn's own snapshots; its rules are for those anyway", prefix)
+		return fmt.Errorf("%s:%s would cover tarn's own snapshots; its rules are for those anyway", word, prefix)
 	}
 	if i := strings.IndexFunc(prefix, notInName); i >= 0 {
-		return fmt.Errorf("claim:PREFIX is made of letters, digits and _ . : -; %q is not", prefix)
+		return fmt.Errorf("%s:PREFIX is made of letters, digits and _ . : -; %q is not", word, prefix)
 	}
 	return nil
 }

@@ -48,3 +48,9 @@ const (
 
 // ClientKeys returns the keys that affect only the share's own NFS clients.
 func ClientKeys() []string { return append(AccessKeys(), OwnerKey, GroupKey, ModeKey) }
+
+// MemberKeys returns the extra specs of which a member of a group can have its own values.
+func MemberKeys() []string { return append(AccessKeys(), KeepKey) }
+
+// ReplacesKey is the metadata key of a replica that a drain made. Its value is the id of the replica that it replaces.
+const ReplacesKey = "tarn:replaces"

@@ -43,6 +43,20 @@ func TestDrainOfTheOnlyCopyWithSomeStates(t *testing.T) {
 	}
 }
 
+func TestSnapshotsAreKeptByName(t *testing.T) {
+	replay(t, 1, cluster{Shape: oneServer, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s keep a 5s:all,keep:autosnap_ later
+		0s copy a s2
+		5s tool-snapshot s1
+		3s tool-snapshot s1
+		3s tool-snapshot s1
+		10s tool-prune s1
+		80s keep a none later
+		70s wait
+	`)
+}
+
 func TestOwnerIsLostWhileItsCopyIsFarBehind(t *testing.T) {
 	for name, steps := range map[string]string{
 		"automatic": "40s wait",

@@ -16,6 +16,7 @@ type state struct {
 	guid     zfs.GUID
 	version  *version
 	creation time.Time
+	name     string
 	// foreign is set if another tool has taken it, and madeOn is the pool, if that had the active replica.
 	foreign bool
 	madeOn  place
@@ -119,8 +120,8 @@ func newDataset(m *machine, image memzfs.Image) *dataset {
 
 func (o *oracle) stateOf(d *dataset, snap memzfs.SnapshotImage) *state {
 	if o.history.states[snap.GUID] == nil {
-		s := &state{guid: snap.GUID, version: o.versionOf(snap.Content), creation: snap.Creation, foreign: strings.HasPrefix(snap.Name, toolPrefix)}
-		if s.foreign && d.active {
+		s := &state{guid: snap.GUID, version: o.versionOf(snap.Content), creation: snap.Creation, name: snap.Name}
+		if s.foreign = strings.HasPrefix(snap.Name, toolPrefix); s.foreign && d.active {
 			s.madeOn = d.place
 		}
 		o.history.states[snap.GUID] = s

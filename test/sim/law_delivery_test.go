@@ -18,7 +18,7 @@ type delivery struct {
 	epoch  uint64
 }
 
-// checkDeliveries demands that no copy skips a user's snapshot, or a state that its policy keeps at a boundary.
+// checkDeliveries demands that no copy skips a user's snapshot, or a state that its policy keeps at a boundary or by its name.
 func (o *oracle) checkDeliveries() {
 	for s := range o.log.Shares() {
 		owner := o.ownerOf(s)
@@ -89,7 +89,7 @@ func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
 		known = p.known[from] && p.known[to] && h.creation.After(p.learned)
 	}
 	return known && !from.host.wasFull && !to.host.wasFull &&
-		slices.ContainsFunc(p.rules, func(r rule) bool { return r.distance > 0 && r.keeps(h) })
+		slices.ContainsFunc(p.rules, func(r rule) bool { return (r.distance > 0 || r.prefix != "") && r.keeps(h) })
 }
 
 // checkUsersSnapshots returns an error until each snapshot is on every replica, unless it was deleted, or a failover has stated

@@ -14,14 +14,25 @@ import (
 const graceTime = 24 * time.Hour
 
 // rule keeps the state at each multiple of distance, as far back as age. With the distance 0 it keeps every state.
-type rule struct{ age, distance time.Duration }
+// With a prefix it keeps instead all snapshots with such a name.
+type rule struct {
+	age, distance time.Duration
+	prefix        string
+}
 
-func (r rule) String() string { return fmt.Sprint(r.age, ":", r.distance) }
+func (r rule) String() string {
+	if r.prefix != "" {
+		return "keep:" + r.prefix
+	}
+	return fmt.Sprint(r.age, ":", r.distance)
+}
 
 // parsePolicy reads the policies of the simulation, whose times are in the units of Go.
 func parsePolicy(text string) (rules []rule) {
 	for part := range strings.SplitSeq(text, ",") {
-		if age, distance, ok := strings.Cut(part, ":"); ok {
+		if prefix, ok := strings.CutPrefix(part, "keep:"); ok {
+			rules = append(rules, rule{prefix: prefix})
+		} else if age, distance, ok := strings.Cut(part, ":"); ok {
 			var r rule
 			r.age, _ = time.ParseDuration(age)
 			r.distance, _ = time.ParseDuration(distance)
@@ -41,6 +52,9 @@ func (r rule) slotOf(t time.Time) time.Time {
 func (r rule) keeps(h *holding) bool {
 	if h.foreign && h.madeOn == (place{}) { // taken on a copy, so it has no files of its own
 		return false
+	}
+	if r.prefix != "" {
+		return strings.HasPrefix(h.name, r.prefix)
 	}
 	oldest := time.Now().Add(-r.age + 2*time.Second)
 	if h.foreign && h.creation.Before(oldest) { // it stands for no boundary after its own age
@@ -71,8 +85,11 @@ type policy struct {
 func (o *oracle) notePolicies() {
 	for r := range o.log.Replicas() {
 		o.history.localCopies[r.GetId()] = r.GetOffsite().GetLocal()
-		group, _ := o.log.Share(o.groupOf(r.GetShareId()))
-		text, all := cmp.Or(r.GetKeep(), group.GetExtraSpecs()["tarn:keep"]), o.history.policies[r.GetId()]
+		share, _ := o.log.Share(r.GetShareId())
+		if !slices.Contains(share.GetOwnSpecKeys(), "tarn:keep") {
+			share, _ = o.log.Share(o.groupOf(r.GetShareId()))
+		}
+		text, all := cmp.Or(r.GetKeep(), share.GetExtraSpecs()["tarn:keep"]), o.history.policies[r.GetId()]
 		if len(all) == 0 || all[len(all)-1].text != text {
 			for _, former := range all {
 				former.ended = cmp.Or(former.ended, time.Now())

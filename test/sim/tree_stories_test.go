@@ -12,6 +12,15 @@ func TestParentIsRenamedDuringAFirstCopy(t *testing.T) {
 	`)
 }
 
+func TestUnmanagedCopyOfATreeIsContinued(t *testing.T) {
+	replay(t, 1, cluster{Shape: oneServer, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s unmanage-copy a s2
+		10s tree-again a s1 s2
+	`)
+}
+
 func TestTreeIsForcedJustAfterAMemberWasDestroyed(t *testing.T) {
 	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 		0s tree a s1 s2 manual

@@ -26,6 +26,7 @@ var treeEvents = []event{
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
 	{"tree-with-closed-member", 0, nil, (*world).createTreeWithClosedMember},
 	{"one-instant", 0, nil, (*world).askForOneInstant},
+	{"tree-again", 0, nil, (*world).replicateTreeAgain},
 	{"backup", 0, nil, (*world).createBackup},
 	{"slow-member", 0, chooser.datasetAndDelay, (*world).slowMember},
 }
@@ -87,6 +88,14 @@ func (w *world) createTreeFor(args []string, req *tarnv1.ReplicateDatasetRequest
 	}
 	_, err := ask(w, w.api.Shares.SetShareSpecs, &tarnv1.SetShareSpecsRequest{Id: res.GetShare().GetId(), ExtraSpecs: replicationSpecs(args[3])})
 	return err
+}
+
+// replicateTreeAgain takes a tree's name, its host, and a place that has an unmanaged copy of it.
+func (w *world) replicateTreeAgain(args []string) error {
+	w.replicate(&tarnv1.ReplicateDatasetRequest{
+		Dataset: poolName + "/" + args[0], FromHost: args[1], ToHost: w.place(args[2]).String(), Recursive: true, MaxWait: durationpb.New(planningTime),
+	})
+	return nil
 }
 
 // planningTime is enough for the questions of one call to the hosts. Each is answered with the next report.

@@ -57,6 +57,8 @@ func (c *groupShow) Run(ctx context.Context, a *app, _ *client.Client) error {
 		return err
 	}
 	if err = a.printGroup(ctx, group); err == nil && a.ForPeople() {
+		whole, _ := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: group.GetId()}) // only this method returns the policies
+		printMemberPolicies(a.stdout, whole)
 		owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: group.GetFencing().GetOwnerReplicaId()}) // the group is shown all the same
 		uncopied := slices.DeleteFunc(owner.GetObserved().GetLeftOut(), func(d *tarnv1.LeftOutDataset) bool { return !d.GetBelowShare() })
 		a.printLeftOut(ctx, a.stdout, "", uncopied, anyHost)

@@ -123,7 +123,7 @@ func historiesText(s *tarnv1.Share) string {
 		if n := int(h.GetExtent().GetWaitingStates()); n > 0 && len(h.GetFormerKeeps()) > 0 {
 			line += "\n  to be removed then: " + command.Plural(n, "state")
 		}
-		lines = append(lines, line)
+		lines = append(lines, strings.Join(append([]string{line}, ownPolicies(h)...), "\n  "))
 	}
 	return strings.Join(lines, "\n")
 }

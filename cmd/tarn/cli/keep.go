@@ -29,27 +29,36 @@ func checkKeep(flag, policy string) error {
 	return nil
 }
 
-// shareKeep is the value of --keep that resets a replica to its share's retention policy.
-const shareKeep = "share"
+// These values of --keep end a policy of one's own. shareKeep resets a replica to its share's, and groupKeep a member or its
+// replica to the group's.
+const (
+	shareKeep = "share"
+	groupKeep = "group"
+)
 
 // setKeep sets a replica's retention policy, after confirmLoss.
 func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, flags keepFlags) (*tarnv1.Replica, error) {
-	if strings.EqualFold(policy, shareKeep) {
-		policy = ""
+	req := &tarnv1.SetReplicaKeepRequest{Id: r.GetId(), FollowGroup: strings.EqualFold(policy, groupKeep), Now: flags.Now}
+	if !req.GetFollowGroup() && !strings.EqualFold(policy, shareKeep) {
+		req.Keep = policy
 	}
-	if err := checkKeep("--keep", policy); err != nil {
+	if err := checkKeep("--keep", req.GetKeep()); err != nil {
 		return nil, err
 	}
 	s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
+	if policy = req.GetKeep(); err == nil && req.GetFollowGroup() {
+		policy, err = a.keepOfGroup(ctx, s, r)
+	}
 	if err != nil {
 		return nil, err
 	}
+	a.printUnaffectedBeside(s, r)
 	var loss historyLoss
 	loss.add(ctx, a, s.GetId(), cmp.Or(policy, extraspec.KeepText(s, nil)), r.GetId())
 	if err := a.confirmLoss(ctx, loss, flags); err != nil {
 		return nil, err
 	}
-	return a.api.Replicas.SetReplicaKeep(ctx, &tarnv1.SetReplicaKeepRequest{Id: r.GetId(), Keep: policy, Now: flags.Now})
+	return a.api.Replicas.SetReplicaKeep(ctx, req)
 }
 
 // historyLoss sums up the snapshots that new policies would remove.
@@ -136,6 +145,13 @@ func (a *app) confirmSpecs(ctx context.Context, req *tarnv1.SetShareSpecsRequest
 	answer, err := a.api.Shares.SetShareSpecs(ctx, trial)
 	if err != nil {
 		return err
+	}
+	switch s := answer.GetShare(); {
+	case len(answer.GetChange().GetObstacles()) > 0:
+	case s.GetTree() != nil:
+		a.printUnaffectedMembers(ctx, s)
+	case s.GetMemberName() != "" && !slices.Contains(req.GetResetKeys(), extraspec.KeepKey):
+		a.printUnaffectedReplicas(ctx, s)
 	}
 	var loss historyLoss
 	loss.addChange(ctx, a, answer.GetChange(), flags.Now)

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/cmd/tarn/command"
+	"tarn/controlplane/workflow"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -94,16 +97,31 @@ func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) err
 	return a.printPreview(p, err)
 }
 
-// findInto makes the dataset of --into the one to adopt, if it has snapshots. Errors are left to the request.
-func (c *replicaCreate) findInto(ctx context.Context, a *app, shareID string) {
-	if c.Into == "" || c.FromDataset != "" {
-		return
-	}
-	p, _ := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.Into, MaxWait: c.wait()})
-	if p.GetFinding().GetSnapshots() > 0 {
-		fmt.Fprintf(a.stderr, "%s exists, and is taken as the copy\n", c.Into)
-	}
-	if p.GetFinding().GetSnapshots() > 0 || c.DryRun {
+// findExisting makes the dataset that has the name of the new copy the one to adopt, if there is one.
+func (c *replicaCreate) findExisting(ctx context.Context, a *app, shareID string) error {
+	s, err := a.share(ctx, shareID)
+	switch {
+	case err != nil || c.FromDataset != "":
+		return err
+	case c.Into != "" && c.DryRun:
 		c.FromDataset, c.Into = c.Into, ""
+		return nil
+	case c.Into == "" && !s.GetInPlace():
+		return nil
 	}
+	p, err := workflow.DatasetInTheWay(ctx, a.api, &tarnv1.ManageReplicaPreviewRequest{
+		ShareId: shareID, OnlyHost: c.OnlyHost, AvailabilityZone: c.AvailabilityZone, FromDataset: c.Into, MaxWait: c.wait(),
+	})
+	if p == nil {
+		return err
+	}
+	named := c.Into != ""
+	c.OnlyHost, c.FromDataset, c.Into = p.GetHost(), p.GetDataset(), ""
+	return a.confirmContinuing(ctx, p.GetDataset(), hostpool.Host(p.GetHost()), c.Yes || c.DryRun || named)
+}
+
+// confirmContinuing says that a dataset becomes the copy of an existing share, and asks on a terminal.
+func (a *app) confirmContinuing(ctx context.Context, dataset, host string, yes bool) error {
+	return a.Announce(ctx, yes, "%s exists, and is taken as the copy on %s. It is sent only what it lacks; its own changes are kept aside.",
+		command.Printable(dataset), host)
 }

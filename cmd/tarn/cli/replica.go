@@ -188,7 +188,10 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
 		return err
 	}
-	if c.findInto(ctx, a, shareID); c.DryRun {
+	if err := c.findExisting(ctx, a, shareID); err != nil {
+		return err
+	}
+	if c.DryRun {
 		return c.preview(ctx, a, shareID)
 	}
 	replaces, err := optionalID(ctx, c.Replaces, a.replica)

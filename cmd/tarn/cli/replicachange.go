@@ -60,7 +60,7 @@ type replicaSet struct {
 	Replica  string   `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
 	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	Replace  bool     `with:"property" help:"Make --property replace all metadata instead of adding to it."`
-	Keep     string   `help:"Retention policy, such as 48h:1h,90d:1d; none keeps no history, and share selects the share's policy. Its days end at midnight UTC. Operators only." placeholder:"POLICY"`
+	Keep     string   `help:"Retention policy, such as 48h:1h,90d:1d; none keeps no history, share selects the share's policy, and group returns a member to its group's. Its days end at midnight UTC. Operators only." placeholder:"POLICY"`
 	offsiteFlags
 }
 

@@ -11,6 +11,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/workflow"
 	"tarn/internal/extraspec"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -40,6 +41,11 @@ func (c *replicateCmd) planAgain(ctx context.Context, a *app, req *tarnv1.Replic
 	place := &tarnv1.CreateReplicaRequest{ShareId: s.GetId(), OnlyHost: c.To, FromDataset: cmp.Or(c.Into, req.GetInto())}
 	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
 		return err
+	}
+	if found := req.GetCopy(); there == nil && c.Copy == "" && found != "" && found != workflow.NoCopy {
+		if err := a.confirmContinuing(ctx, found, hostpool.Host(req.GetToHost()), c.Yes || c.DryRun); err != nil {
+			return err
+		}
 	}
 	return c.confirmPolicy(ctx, a, s, req.GetKeep())
 }

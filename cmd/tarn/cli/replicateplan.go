@@ -26,9 +26,11 @@ func (c *replicateCmd) printWholePlan(ctx context.Context, a *app, req *tarnv1.R
 	}
 	printPoolKeyPlan(a.stderr, req, plan)
 	c.printHistoryPlan(a.stderr, req, plan)
+	c.printThinned(a.stderr, plan)
 	if _, err := a.shareType(ctx, plan.GetShareType()); connect.CodeOf(err) == connect.CodeNotFound {
 		fmt.Fprintf(a.stderr, "  the share type %s is created\n", plan.GetShareType())
 	}
+	c.printMissedExclusions(a.stderr, plan.GetPreview().GetFinding())
 }
 
 func (c *replicateCmd) printPlan(ctx context.Context, a *app, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
@@ -191,9 +193,12 @@ func policyText(policy string) string {
 		switch age, every, ok := strings.Cut(strings.ToLower(rule), ":"); {
 		case !ok:
 			return "no history"
+		case age == "claim":
+		case age == "keep":
+			rules = append(rules, "all snapshots named "+rule[len("keep:"):]+"*")
 		case every == "all":
 			rules = append(rules, "every state for "+age)
-		case age != "claim":
+		default:
 			rules = append(rules, "one per "+every+" for "+age)
 		}
 	}

@@ -87,6 +87,9 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 	var effects *tarnv1.ShareSpecsChange
 	if specs != nil {
 		specs.Id, specs.Now = id, c.Now
+		if err := a.followGroup(ctx, specs); err != nil {
+			return err
+		}
 		if err := a.confirmSpecs(ctx, specs, c.keepFlags); err != nil {
 			return err
 		}

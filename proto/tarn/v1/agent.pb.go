@@ -3439,7 +3439,9 @@ type ManageQuestion struct {
 	// The policy for ManageFinding.unsent_snapshots.
 	KeepCopy *KeepPolicy `protobuf:"bytes,450,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
 	// See Assignment.pool_key.
-	PoolKey       bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
+	PoolKey bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
+	// With copy_of: search only this pool.
+	CopyPool      string `protobuf:"bytes,730,opt,name=copy_pool,json=copyPool,proto3" json:"copy_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3577,6 +3579,13 @@ func (x *ManageQuestion) GetPoolKey() bool {
 		return x.PoolKey
 	}
 	return false
+}
+
+func (x *ManageQuestion) GetCopyPool() string {
+	if x != nil {
+		return x.CopyPool
+	}
+	return ""
 }
 
 // BaseQuestion asks from which incremental base this replica could update a copy that has the given
@@ -6672,7 +6681,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x10ContainersAnswer\x12\x18\n" +
 	"\aunbound\x18\x01 \x03(\tR\aunbound\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xda\x03\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xf8\x03\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
@@ -6688,7 +6697,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x19\n" +
 	"\aoffsite\x18\xaf\x03 \x01(\bR\aoffsite\x121\n" +
 	"\tkeep_copy\x18\xc2\x03 \x01(\v2\x13.tarn.v1.KeepPolicyR\bkeepCopy\x12\x1a\n" +
-	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\"A\n" +
+	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\x12\x1c\n" +
+	"\tcopy_pool\x18\xda\x05 \x01(\tR\bcopyPool\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +

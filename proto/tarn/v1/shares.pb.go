@@ -1248,7 +1248,9 @@ type ManageSharePreviewRequest struct {
 	// The retention policy of the copy, if it differs from the share's.
 	KeepCopy string `protobuf:"bytes,350,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
 	// For a backup: its copy is to be on an off-site host.
-	Offsite       bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	Offsite bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
+	// With copy_host: search only this pool.
+	CopyPool      string `protobuf:"bytes,730,opt,name=copy_pool,json=copyPool,proto3" json:"copy_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1346,15 +1348,25 @@ func (x *ManageSharePreviewRequest) GetOffsite() bool {
 	return false
 }
 
+func (x *ManageSharePreviewRequest) GetCopyPool() string {
+	if x != nil {
+		return x.CopyPool
+	}
+	return ""
+}
+
 type ManageReplicaPreviewRequest struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	ShareId     string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	OnlyHost    string                 `protobuf:"bytes,2,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
-	FromDataset string                 `protobuf:"bytes,3,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	ShareId  string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	OnlyHost string                 `protobuf:"bytes,2,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
+	// If empty, the dataset with the place and the name that a new copy would get. only_host is then optional.
+	FromDataset string `protobuf:"bytes,3,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
 	// See ManageSharePreviewRequest.max_wait.
-	MaxWait       *durationpb.Duration `protobuf:"bytes,4,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MaxWait *durationpb.Duration `protobuf:"bytes,4,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	// Without from_dataset: as in CreateReplicaRequest.
+	AvailabilityZone string `protobuf:"bytes,730,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ManageReplicaPreviewRequest) Reset() {
@@ -1413,6 +1425,13 @@ func (x *ManageReplicaPreviewRequest) GetMaxWait() *durationpb.Duration {
 		return x.MaxWait
 	}
 	return nil
+}
+
+func (x *ManageReplicaPreviewRequest) GetAvailabilityZone() string {
+	if x != nil {
+		return x.AvailabilityZone
+	}
+	return ""
 }
 
 // EncryptionPreview is empty unless a new replica would be less encrypted than it seems.
@@ -4511,7 +4530,9 @@ type SetReplicaKeepRequest struct {
 	// See Replica.keep.
 	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// End the grace period of former retention policies, including the one that this change replaces.
-	Now           bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
+	Now bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
+	// In place of keep: the replica of a member follows its group's replica on that pool again.
+	FollowGroup   bool `protobuf:"varint,730,opt,name=follow_group,json=followGroup,proto3" json:"follow_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4563,6 +4584,13 @@ func (x *SetReplicaKeepRequest) GetKeep() string {
 func (x *SetReplicaKeepRequest) GetNow() bool {
 	if x != nil {
 		return x.Now
+	}
+	return false
+}
+
+func (x *SetReplicaKeepRequest) GetFollowGroup() bool {
+	if x != nil {
+		return x.FollowGroup
 	}
 	return false
 }
@@ -8220,7 +8248,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc6\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe4\x03\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
 	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
@@ -8232,15 +8260,17 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"named_copy\x18\xc1\x02 \x01(\tR\tnamedCopy\x12\x1c\n" +
 	"\town_paths\x18\xc2\x02 \x01(\bR\bownPaths\x12\x1c\n" +
 	"\tkeep_copy\x18\xde\x02 \x01(\tR\bkeepCopy\x12\x19\n" +
-	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x1a<\n" +
+	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x12\x1c\n" +
+	"\tcopy_pool\x18\xda\x05 \x01(\tR\bcopyPool\x1a<\n" +
 	"\x0eTypeSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdc\x01\n" +
 	"\x1bManageReplicaPreviewRequest\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1b\n" +
 	"\tonly_host\x18\x02 \x01(\tR\bonlyHost\x12!\n" +
 	"\ffrom_dataset\x18\x03 \x01(\tR\vfromDataset\x124\n" +
-	"\bmax_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"a\n" +
+	"\bmax_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12,\n" +
+	"\x11availability_zone\x18\xda\x05 \x01(\tR\x10availabilityZone\"a\n" +
 	"\x11EncryptionPreview\x126\n" +
 	"\vunencrypted\x18\x01 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x12\x14\n" +
 	"\x05below\x18\x02 \x01(\tR\x05below\"\xc6\x01\n" +
@@ -8534,11 +8564,12 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\amissing\x18\xb8\x03 \x01(\bR\amissing\x12\x1b\n" +
 	"\bdatasets\x18\xb9\x03 \x01(\x05R\bdatasets\x12\x1e\n" +
 	"\n" +
-	"used_bytes\x18\xba\x03 \x01(\x03R\tusedBytes\"N\n" +
+	"used_bytes\x18\xba\x03 \x01(\x03R\tusedBytes\"r\n" +
 	"\x15SetReplicaKeepRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
-	"\x03now\x18\xde\x02 \x01(\bR\x03now\"\xa3\x03\n" +
+	"\x03now\x18\xde\x02 \x01(\bR\x03now\x12\"\n" +
+	"\ffollow_group\x18\xda\x05 \x01(\bR\vfollowGroup\"\xa3\x03\n" +
 	"\x13ListReplicasRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +

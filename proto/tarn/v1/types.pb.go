@@ -1077,6 +1077,8 @@ const (
 	RetentionReason_RETENTION_REASON_EARLIER RetentionReason = 15
 	// It is kept in place of a replica that tarn removes, or has removed.
 	RetentionReason_RETENTION_REASON_INHERITED RetentionReason = 16
+	// The policy keeps it by its name; detail is the rule.
+	RetentionReason_RETENTION_REASON_NAMED RetentionReason = 17
 )
 
 // Enum value maps for RetentionReason.
@@ -1099,6 +1101,7 @@ var (
 		14: "RETENTION_REASON_FORMER_POLICY",
 		15: "RETENTION_REASON_EARLIER",
 		16: "RETENTION_REASON_INHERITED",
+		17: "RETENTION_REASON_NAMED",
 	}
 	RetentionReason_value = map[string]int32{
 		"RETENTION_REASON_UNSPECIFIED":   0,
@@ -1118,6 +1121,7 @@ var (
 		"RETENTION_REASON_FORMER_POLICY": 14,
 		"RETENTION_REASON_EARLIER":       15,
 		"RETENTION_REASON_INHERITED":     16,
+		"RETENTION_REASON_NAMED":         17,
 	}
 )
 
@@ -3192,9 +3196,11 @@ type ReplicaHistory struct {
 	// The former policies that still protect states which keep does not.
 	FormerKeeps []*FormerKeep `protobuf:"bytes,350,rep,name=former_keeps,json=formerKeeps,proto3" json:"former_keeps,omitempty"`
 	// The replica, or a member of its group there, is encrypted, and its host has no key that fits. So it cannot be served.
-	KeyMissing    bool `protobuf:"varint,400,opt,name=key_missing,json=keyMissing,proto3" json:"key_missing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	KeyMissing bool `protobuf:"varint,400,opt,name=key_missing,json=keyMissing,proto3" json:"key_missing,omitempty"`
+	// For a group: the members that have a policy of their own on this replica's pool.
+	MemberPolicies []*MemberPolicy `protobuf:"bytes,730,rep,name=member_policies,json=memberPolicies,proto3" json:"member_policies,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplicaHistory) Reset() {
@@ -3276,6 +3282,86 @@ func (x *ReplicaHistory) GetKeyMissing() bool {
 	return false
 }
 
+func (x *ReplicaHistory) GetMemberPolicies() []*MemberPolicy {
+	if x != nil {
+		return x.MemberPolicies
+	}
+	return nil
+}
+
+// MemberPolicy is the retention policy that a member of a group has in place of the group's.
+type MemberPolicy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the member's share.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// As in tarn:keep; empty or "none" if only the newest snapshots stay.
+	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	// It was set on the member's replica. Otherwise it is the member's extra spec.
+	OfReplica bool `protobuf:"varint,3,opt,name=of_replica,json=ofReplica,proto3" json:"of_replica,omitempty"`
+	// A change of the group's replica replaces it, since not all control-plane nodes are upgraded.
+	Replaceable   bool `protobuf:"varint,4,opt,name=replaceable,proto3" json:"replaceable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemberPolicy) Reset() {
+	*x = MemberPolicy{}
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemberPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemberPolicy) ProtoMessage() {}
+
+func (x *MemberPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemberPolicy.ProtoReflect.Descriptor instead.
+func (*MemberPolicy) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *MemberPolicy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MemberPolicy) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *MemberPolicy) GetOfReplica() bool {
+	if x != nil {
+		return x.OfReplica
+	}
+	return false
+}
+
+func (x *MemberPolicy) GetReplaceable() bool {
+	if x != nil {
+		return x.Replaceable
+	}
+	return false
+}
+
 // HistoryExtent summarizes the snapshots of one replica.
 type HistoryExtent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3298,7 +3384,7 @@ type HistoryExtent struct {
 
 func (x *HistoryExtent) Reset() {
 	*x = HistoryExtent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3396,7 @@ func (x *HistoryExtent) String() string {
 func (*HistoryExtent) ProtoMessage() {}
 
 func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3409,7 @@ func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryExtent.ProtoReflect.Descriptor instead.
 func (*HistoryExtent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HistoryExtent) GetSince() *timestamppb.Timestamp {
@@ -3386,7 +3472,7 @@ type StateList struct {
 
 func (x *StateList) Reset() {
 	*x = StateList{}
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3484,7 @@ func (x *StateList) String() string {
 func (*StateList) ProtoMessage() {}
 
 func (x *StateList) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3497,7 @@ func (x *StateList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateList.ProtoReflect.Descriptor instead.
 func (*StateList) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StateList) GetKeptGuids() []uint64 {
@@ -3445,7 +3531,7 @@ type HistoryState struct {
 
 func (x *HistoryState) Reset() {
 	*x = HistoryState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3457,7 +3543,7 @@ func (x *HistoryState) String() string {
 func (*HistoryState) ProtoMessage() {}
 
 func (x *HistoryState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3470,7 +3556,7 @@ func (x *HistoryState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryState.ProtoReflect.Descriptor instead.
 func (*HistoryState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HistoryState) GetGuid() uint64 {
@@ -3555,7 +3641,7 @@ type Serving struct {
 
 func (x *Serving) Reset() {
 	*x = Serving{}
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3567,7 +3653,7 @@ func (x *Serving) String() string {
 func (*Serving) ProtoMessage() {}
 
 func (x *Serving) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3580,7 +3666,7 @@ func (x *Serving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Serving.ProtoReflect.Descriptor instead.
 func (*Serving) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Serving) GetState() ServingState {
@@ -3705,7 +3791,7 @@ type Fencing struct {
 
 func (x *Fencing) Reset() {
 	*x = Fencing{}
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3803,7 @@ func (x *Fencing) String() string {
 func (*Fencing) ProtoMessage() {}
 
 func (x *Fencing) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3816,7 @@ func (x *Fencing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fencing.ProtoReflect.Descriptor instead.
 func (*Fencing) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Fencing) GetEpoch() uint64 {
@@ -3993,7 +4079,7 @@ type UnknownReplica struct {
 
 func (x *UnknownReplica) Reset() {
 	*x = UnknownReplica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4005,7 +4091,7 @@ func (x *UnknownReplica) String() string {
 func (*UnknownReplica) ProtoMessage() {}
 
 func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,7 +4104,7 @@ func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplica.ProtoReflect.Descriptor instead.
 func (*UnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UnknownReplica) GetReplicaId() string {
@@ -4119,7 +4205,7 @@ type SecondConsent struct {
 
 func (x *SecondConsent) Reset() {
 	*x = SecondConsent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4217,7 @@ func (x *SecondConsent) String() string {
 func (*SecondConsent) ProtoMessage() {}
 
 func (x *SecondConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4230,7 @@ func (x *SecondConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecondConsent.ProtoReflect.Descriptor instead.
 func (*SecondConsent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SecondConsent) GetAskedBy() string {
@@ -4195,7 +4281,7 @@ type Preparation struct {
 
 func (x *Preparation) Reset() {
 	*x = Preparation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4293,7 @@ func (x *Preparation) String() string {
 func (*Preparation) ProtoMessage() {}
 
 func (x *Preparation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4306,7 @@ func (x *Preparation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preparation.ProtoReflect.Descriptor instead.
 func (*Preparation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Preparation) GetTargetReplicaId() string {
@@ -4311,7 +4397,7 @@ type WriteRight struct {
 
 func (x *WriteRight) Reset() {
 	*x = WriteRight{}
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4323,7 +4409,7 @@ func (x *WriteRight) String() string {
 func (*WriteRight) ProtoMessage() {}
 
 func (x *WriteRight) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4336,7 +4422,7 @@ func (x *WriteRight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRight.ProtoReflect.Descriptor instead.
 func (*WriteRight) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WriteRight) GetReplicaId() string {
@@ -4427,7 +4513,7 @@ type LineageEntry struct {
 
 func (x *LineageEntry) Reset() {
 	*x = LineageEntry{}
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4525,7 @@ func (x *LineageEntry) String() string {
 func (*LineageEntry) ProtoMessage() {}
 
 func (x *LineageEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4538,7 @@ func (x *LineageEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineageEntry.ProtoReflect.Descriptor instead.
 func (*LineageEntry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LineageEntry) GetEpoch() uint64 {
@@ -4514,7 +4600,7 @@ type Consent struct {
 
 func (x *Consent) Reset() {
 	*x = Consent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4526,7 +4612,7 @@ func (x *Consent) String() string {
 func (*Consent) ProtoMessage() {}
 
 func (x *Consent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4539,7 +4625,7 @@ func (x *Consent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consent.ProtoReflect.Descriptor instead.
 func (*Consent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Consent) GetMaxLoss() *durationpb.Duration {
@@ -4605,7 +4691,7 @@ type LossReport struct {
 
 func (x *LossReport) Reset() {
 	*x = LossReport{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4617,7 +4703,7 @@ func (x *LossReport) String() string {
 func (*LossReport) ProtoMessage() {}
 
 func (x *LossReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4630,7 +4716,7 @@ func (x *LossReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossReport.ProtoReflect.Descriptor instead.
 func (*LossReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LossReport) GetEpochFrom() uint64 {
@@ -4754,7 +4840,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4766,7 +4852,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4779,7 +4865,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -4844,7 +4930,7 @@ type LostSnapshot struct {
 
 func (x *LostSnapshot) Reset() {
 	*x = LostSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4942,7 @@ func (x *LostSnapshot) String() string {
 func (*LostSnapshot) ProtoMessage() {}
 
 func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4955,7 @@ func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostSnapshot.ProtoReflect.Descriptor instead.
 func (*LostSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LostSnapshot) GetSnapshotId() string {
@@ -4996,6 +5082,9 @@ type Replica struct {
 	QueuedPromotion *QueuedPromotion `protobuf:"bytes,482,opt,name=queued_promotion,json=queuedPromotion,proto3" json:"queued_promotion,omitempty"`
 	// Snapshots that were deleted while its host was down, and that it still has to remove.
 	MissedDeletions []*DeletedSnapshot `protobuf:"bytes,490,rep,name=missed_deletions,json=missedDeletions,proto3" json:"missed_deletions,omitempty"`
+	// The replica of a member was given keep for itself, so it does not follow its group's replica on that pool. Nor does
+	// one whose keep differs from the group's.
+	OwnKeep bool `protobuf:"varint,730,opt,name=own_keep,json=ownKeep,proto3" json:"own_keep,omitempty"`
 	// Set once its host has reported that it is less encrypted than it seems.
 	Unencrypted   Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted" json:"unencrypted,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5004,7 +5093,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5016,7 +5105,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5029,7 +5118,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Replica) GetId() string {
@@ -5396,6 +5485,13 @@ func (x *Replica) GetMissedDeletions() []*DeletedSnapshot {
 	return nil
 }
 
+func (x *Replica) GetOwnKeep() bool {
+	if x != nil {
+		return x.OwnKeep
+	}
+	return false
+}
+
 func (x *Replica) GetUnencrypted() Unencrypted {
 	if x != nil {
 		return x.Unencrypted
@@ -5420,7 +5516,7 @@ type FormerKeep struct {
 
 func (x *FormerKeep) Reset() {
 	*x = FormerKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +5528,7 @@ func (x *FormerKeep) String() string {
 func (*FormerKeep) ProtoMessage() {}
 
 func (x *FormerKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +5541,7 @@ func (x *FormerKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerKeep.ProtoReflect.Descriptor instead.
 func (*FormerKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FormerKeep) GetKeep() string {
@@ -5491,7 +5587,7 @@ type ManualReset struct {
 
 func (x *ManualReset) Reset() {
 	*x = ManualReset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5503,7 +5599,7 @@ func (x *ManualReset) String() string {
 func (*ManualReset) ProtoMessage() {}
 
 func (x *ManualReset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5516,7 +5612,7 @@ func (x *ManualReset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
 func (*ManualReset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ManualReset) GetStatus() Status {
@@ -5595,7 +5691,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +5703,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,7 +5716,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -5826,7 +5922,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5838,7 +5934,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5851,7 +5947,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -5935,7 +6031,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5947,7 +6043,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5960,7 +6056,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -6016,13 +6112,15 @@ type KeepPolicy struct {
 	// Claims that a former policy lacked. They apply from later_claims_at on.
 	LaterClaims   []string               `protobuf:"bytes,350,rep,name=later_claims,json=laterClaims,proto3" json:"later_claims,omitempty"`
 	LaterClaimsAt *timestamppb.Timestamp `protobuf:"bytes,351,opt,name=later_claims_at,json=laterClaimsAt,proto3" json:"later_claims_at,omitempty"`
+	// The rules keep:PREFIX. Hosts with the capability keeps_names obey them.
+	Prefixes      []*KeptPrefix `protobuf:"bytes,730,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6034,7 +6132,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6047,7 +6145,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -6078,6 +6176,13 @@ func (x *KeepPolicy) GetLaterClaimsAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *KeepPolicy) GetPrefixes() []*KeptPrefix {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
 // KeepRule keeps the state at every boundary between two intervals of the length every.
 type KeepRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6093,7 +6198,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6210,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6223,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -6142,6 +6247,60 @@ func (x *KeepRule) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
+// KeptPrefix keeps the snapshots that tarn did not take and whose names begin with prefix, at any age.
+type KeptPrefix struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// See KeepRule.until.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptPrefix) Reset() {
+	*x = KeptPrefix{}
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptPrefix) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptPrefix) ProtoMessage() {}
+
+func (x *KeptPrefix) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptPrefix.ProtoReflect.Descriptor instead.
+func (*KeptPrefix) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *KeptPrefix) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *KeptPrefix) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
 // RetentionCause is one reason to keep a snapshot, with its detail (see RetentionReason).
 type RetentionCause struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6153,7 +6312,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6165,7 +6324,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6178,7 +6337,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -6210,7 +6369,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6222,7 +6381,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6235,7 +6394,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -6298,7 +6457,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6310,7 +6469,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6323,7 +6482,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -6423,7 +6582,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6435,7 +6594,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6448,7 +6607,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -6598,7 +6757,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6610,7 +6769,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +6782,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -6757,7 +6916,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6769,7 +6928,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6782,7 +6941,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -6843,7 +7002,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6855,7 +7014,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6868,7 +7027,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -6972,14 +7131,24 @@ type ManageFinding struct {
 	// Unset for a backup, and if the host is too old to say.
 	Ways *Ways `protobuf:"bytes,600,opt,name=ways,proto3" json:"ways,omitempty"`
 	// The obstacle is about ways.exports, and there is no other.
-	OnlyExports   bool `protobuf:"varint,601,opt,name=only_exports,json=onlyExports,proto3" json:"only_exports,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OnlyExports bool `protobuf:"varint,601,opt,name=only_exports,json=onlyExports,proto3" json:"only_exports,omitempty"`
+	// The snapshots of people and of other tools that no rule keep:PREFIX of the copy keeps. The shortest series come
+	// first; at most 10 of thinned_series_count.
+	ThinnedSeries      []*SnapshotSeries `protobuf:"bytes,730,rep,name=thinned_series,json=thinnedSeries,proto3" json:"thinned_series,omitempty"`
+	ThinnedSeriesCount int32             `protobuf:"varint,731,opt,name=thinned_series_count,json=thinnedSeriesCount,proto3" json:"thinned_series_count,omitempty"`
+	// The topmost datasets that would be copied although their property syncoid:sync is not true; at most 10 of
+	// syncoid_skip_count.
+	SyncoidSkips     []*SyncoidSkip `protobuf:"bytes,732,rep,name=syncoid_skips,json=syncoidSkips,proto3" json:"syncoid_skips,omitempty"`
+	SyncoidSkipCount int32          `protobuf:"varint,733,opt,name=syncoid_skip_count,json=syncoidSkipCount,proto3" json:"syncoid_skip_count,omitempty"`
+	// Those patterns of Tree.exclude that match no dataset.
+	UnmatchedExclusions []string `protobuf:"bytes,734,rep,name=unmatched_exclusions,json=unmatchedExclusions,proto3" json:"unmatched_exclusions,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7160,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7004,7 +7173,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -7252,6 +7421,157 @@ func (x *ManageFinding) GetOnlyExports() bool {
 	return false
 }
 
+func (x *ManageFinding) GetThinnedSeries() []*SnapshotSeries {
+	if x != nil {
+		return x.ThinnedSeries
+	}
+	return nil
+}
+
+func (x *ManageFinding) GetThinnedSeriesCount() int32 {
+	if x != nil {
+		return x.ThinnedSeriesCount
+	}
+	return 0
+}
+
+func (x *ManageFinding) GetSyncoidSkips() []*SyncoidSkip {
+	if x != nil {
+		return x.SyncoidSkips
+	}
+	return nil
+}
+
+func (x *ManageFinding) GetSyncoidSkipCount() int32 {
+	if x != nil {
+		return x.SyncoidSkipCount
+	}
+	return 0
+}
+
+func (x *ManageFinding) GetUnmatchedExclusions() []string {
+	if x != nil {
+		return x.UnmatchedExclusions
+	}
+	return nil
+}
+
+// SnapshotSeries stands for the snapshots of a dataset or a tree whose names are the same up to their first number.
+type SnapshotSeries struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The beginning of their names, or with whole_name the only name that they have.
+	Prefix        string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	WholeName     bool   `protobuf:"varint,2,opt,name=whole_name,json=wholeName,proto3" json:"whole_name,omitempty"`
+	Snapshots     int32  `protobuf:"varint,3,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotSeries) Reset() {
+	*x = SnapshotSeries{}
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotSeries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotSeries) ProtoMessage() {}
+
+func (x *SnapshotSeries) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotSeries.ProtoReflect.Descriptor instead.
+func (*SnapshotSeries) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *SnapshotSeries) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *SnapshotSeries) GetWholeName() bool {
+	if x != nil {
+		return x.WholeName
+	}
+	return false
+}
+
+func (x *SnapshotSeries) GetSnapshots() int32 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return 0
+}
+
+// SyncoidSkip is a dataset that syncoid leaves out.
+type SyncoidSkip struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// The hosts on which syncoid copies it all the same. Empty for syncoid:sync=false.
+	ExceptOn      []string `protobuf:"bytes,2,rep,name=except_on,json=exceptOn,proto3" json:"except_on,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncoidSkip) Reset() {
+	*x = SyncoidSkip{}
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncoidSkip) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncoidSkip) ProtoMessage() {}
+
+func (x *SyncoidSkip) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncoidSkip.ProtoReflect.Descriptor instead.
+func (*SyncoidSkip) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *SyncoidSkip) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *SyncoidSkip) GetExceptOn() []string {
+	if x != nil {
+		return x.ExceptOn
+	}
+	return nil
+}
+
 // BaseFinding describes how replication from a source to an existing copy would continue.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7270,7 +7590,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7602,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7615,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -7356,7 +7676,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7368,7 +7688,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7381,7 +7701,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -7508,7 +7828,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7520,7 +7840,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7533,7 +7853,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Snapshot) GetId() string {
@@ -7719,7 +8039,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +8051,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +8064,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -7848,7 +8168,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7860,7 +8180,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7873,7 +8193,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AccessRule) GetId() string {
@@ -7987,7 +8307,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8319,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8332,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -8046,7 +8366,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8058,7 +8378,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8071,7 +8391,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -8102,7 +8422,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8114,7 +8434,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8447,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -8231,7 +8551,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8243,7 +8563,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8256,7 +8576,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Host) GetId() string {
@@ -8538,7 +8858,7 @@ type SignOfLife struct {
 
 func (x *SignOfLife) Reset() {
 	*x = SignOfLife{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8550,7 +8870,7 @@ func (x *SignOfLife) String() string {
 func (*SignOfLife) ProtoMessage() {}
 
 func (x *SignOfLife) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8563,7 +8883,7 @@ func (x *SignOfLife) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOfLife.ProtoReflect.Descriptor instead.
 func (*SignOfLife) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SignOfLife) GetName() string {
@@ -8596,7 +8916,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8608,7 +8928,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8621,7 +8941,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -8660,7 +8980,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8672,7 +8992,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8685,7 +9005,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -8752,7 +9072,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8764,7 +9084,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8777,7 +9097,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Pool) GetName() string {
@@ -8910,7 +9230,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8922,7 +9242,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8935,7 +9255,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -8979,7 +9299,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8991,7 +9311,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9004,7 +9324,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -9059,7 +9379,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9071,7 +9391,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9084,7 +9404,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -9128,7 +9448,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9140,7 +9460,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9153,7 +9473,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UserMessage) GetId() string {
@@ -9265,7 +9585,7 @@ type DiscardedRecord struct {
 
 func (x *DiscardedRecord) Reset() {
 	*x = DiscardedRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9277,7 +9597,7 @@ func (x *DiscardedRecord) String() string {
 func (*DiscardedRecord) ProtoMessage() {}
 
 func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9290,7 +9610,7 @@ func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedRecord.ProtoReflect.Descriptor instead.
 func (*DiscardedRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DiscardedRecord) GetServer() string {
@@ -9340,7 +9660,7 @@ type DiscardedKeep struct {
 
 func (x *DiscardedKeep) Reset() {
 	*x = DiscardedKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9352,7 +9672,7 @@ func (x *DiscardedKeep) String() string {
 func (*DiscardedKeep) ProtoMessage() {}
 
 func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9365,7 +9685,7 @@ func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedKeep.ProtoReflect.Descriptor instead.
 func (*DiscardedKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DiscardedKeep) GetReplicaId() string {
@@ -9393,7 +9713,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9405,7 +9725,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9418,7 +9738,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -9447,7 +9767,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9459,7 +9779,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9472,7 +9792,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -9505,7 +9825,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9517,7 +9837,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9530,7 +9850,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -9557,7 +9877,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9569,7 +9889,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9582,7 +9902,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -9647,7 +9967,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9659,7 +9979,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9672,7 +9992,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -9702,7 +10022,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9714,7 +10034,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9727,7 +10047,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -9764,7 +10084,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9776,7 +10096,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9789,7 +10109,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -9858,7 +10178,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9870,7 +10190,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9883,7 +10203,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -10028,7 +10348,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10040,7 +10360,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10053,7 +10373,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -10111,7 +10431,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10123,7 +10443,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10136,7 +10456,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *User) GetId() string {
@@ -10253,7 +10573,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10265,7 +10585,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10278,7 +10598,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Lock) GetId() string {
@@ -10364,7 +10684,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10376,7 +10696,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10389,7 +10709,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -10428,7 +10748,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10440,7 +10760,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10453,7 +10773,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -10523,7 +10843,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10855,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10548,7 +10868,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -10666,7 +10986,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10678,7 +10998,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10691,7 +11011,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -10718,7 +11038,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10730,7 +11050,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10743,7 +11063,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *NextStep) GetText() string {
@@ -10771,7 +11091,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10783,7 +11103,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10796,7 +11116,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -10842,7 +11162,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10854,7 +11174,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10867,7 +11187,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -10931,7 +11251,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10943,7 +11263,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10956,7 +11276,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -11093,7 +11413,7 @@ type LeftOutDataset struct {
 
 func (x *LeftOutDataset) Reset() {
 	*x = LeftOutDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11105,7 +11425,7 @@ func (x *LeftOutDataset) String() string {
 func (*LeftOutDataset) ProtoMessage() {}
 
 func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11118,7 +11438,7 @@ func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
 func (*LeftOutDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *LeftOutDataset) GetDataset() string {
@@ -11162,7 +11482,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11174,7 +11494,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11187,7 +11507,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -11242,7 +11562,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11254,7 +11574,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11267,7 +11587,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -11352,7 +11672,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11364,7 +11684,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11377,7 +11697,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -11406,7 +11726,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11418,7 +11738,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11431,7 +11751,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -11471,7 +11791,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11483,7 +11803,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11496,7 +11816,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -11588,7 +11908,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11600,7 +11920,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11613,7 +11933,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -11682,7 +12002,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11694,7 +12014,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11707,7 +12027,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -11763,7 +12083,7 @@ type MemberStay struct {
 
 func (x *MemberStay) Reset() {
 	*x = MemberStay{}
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11775,7 +12095,7 @@ func (x *MemberStay) String() string {
 func (*MemberStay) ProtoMessage() {}
 
 func (x *MemberStay) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11788,7 +12108,7 @@ func (x *MemberStay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
 func (*MemberStay) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MemberStay) GetMember() string {
@@ -11840,7 +12160,7 @@ type CheckRecoveryRequest struct {
 
 func (x *CheckRecoveryRequest) Reset() {
 	*x = CheckRecoveryRequest{}
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11852,7 +12172,7 @@ func (x *CheckRecoveryRequest) String() string {
 func (*CheckRecoveryRequest) ProtoMessage() {}
 
 func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11865,7 +12185,7 @@ func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CheckRecoveryRequest) GetHost() string {
@@ -11900,7 +12220,7 @@ type ExpectedState struct {
 
 func (x *ExpectedState) Reset() {
 	*x = ExpectedState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11912,7 +12232,7 @@ func (x *ExpectedState) String() string {
 func (*ExpectedState) ProtoMessage() {}
 
 func (x *ExpectedState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11925,7 +12245,7 @@ func (x *ExpectedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
 func (*ExpectedState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ExpectedState) GetDataset() string {
@@ -11952,7 +12272,7 @@ type CheckRecoveryResponse struct {
 
 func (x *CheckRecoveryResponse) Reset() {
 	*x = CheckRecoveryResponse{}
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11964,7 +12284,7 @@ func (x *CheckRecoveryResponse) String() string {
 func (*CheckRecoveryResponse) ProtoMessage() {}
 
 func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11977,7 +12297,7 @@ func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CheckRecoveryResponse) GetMissing() []string {
@@ -12004,7 +12324,7 @@ type PoolIntegrity struct {
 
 func (x *PoolIntegrity) Reset() {
 	*x = PoolIntegrity{}
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12016,7 +12336,7 @@ func (x *PoolIntegrity) String() string {
 func (*PoolIntegrity) ProtoMessage() {}
 
 func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12029,7 +12349,7 @@ func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
 func (*PoolIntegrity) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *PoolIntegrity) GetPool() string {
@@ -12080,7 +12400,7 @@ type OverdueBackup struct {
 
 func (x *OverdueBackup) Reset() {
 	*x = OverdueBackup{}
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12092,7 +12412,7 @@ func (x *OverdueBackup) String() string {
 func (*OverdueBackup) ProtoMessage() {}
 
 func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12105,7 +12425,7 @@ func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
 func (*OverdueBackup) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
@@ -12134,7 +12454,7 @@ type RemovalCheck struct {
 
 func (x *RemovalCheck) Reset() {
 	*x = RemovalCheck{}
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12146,7 +12466,7 @@ func (x *RemovalCheck) String() string {
 func (*RemovalCheck) ProtoMessage() {}
 
 func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12159,7 +12479,7 @@ func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
 func (*RemovalCheck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RemovalCheck) GetChallenge() uint64 {
@@ -12188,7 +12508,7 @@ type Pin struct {
 
 func (x *Pin) Reset() {
 	*x = Pin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12200,7 +12520,7 @@ func (x *Pin) String() string {
 func (*Pin) ProtoMessage() {}
 
 func (x *Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12213,7 +12533,7 @@ func (x *Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pin.ProtoReflect.Descriptor instead.
 func (*Pin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Pin) GetGuid() uint64 {
@@ -12247,7 +12567,7 @@ type QueuedPromotion struct {
 
 func (x *QueuedPromotion) Reset() {
 	*x = QueuedPromotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12259,7 +12579,7 @@ func (x *QueuedPromotion) String() string {
 func (*QueuedPromotion) ProtoMessage() {}
 
 func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12272,7 +12592,7 @@ func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
 func (*QueuedPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *QueuedPromotion) GetOpId() string {
@@ -12328,7 +12648,7 @@ type Pledging struct {
 
 func (x *Pledging) Reset() {
 	*x = Pledging{}
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12340,7 +12660,7 @@ func (x *Pledging) String() string {
 func (*Pledging) ProtoMessage() {}
 
 func (x *Pledging) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12353,7 +12673,7 @@ func (x *Pledging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
 func (*Pledging) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Pledging) GetVersion() string {
@@ -12397,7 +12717,7 @@ type DiskTrouble struct {
 
 func (x *DiskTrouble) Reset() {
 	*x = DiskTrouble{}
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12409,7 +12729,7 @@ func (x *DiskTrouble) String() string {
 func (*DiskTrouble) ProtoMessage() {}
 
 func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12422,7 +12742,7 @@ func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
 func (*DiskTrouble) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *DiskTrouble) GetFault() DiskFault {
@@ -12578,7 +12898,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vShareOrigin\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
-	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\x8f\x02\n" +
+	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xd0\x02\n" +
 	"\x0eReplicaHistory\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12+\n" +
@@ -12588,7 +12908,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\x127\n" +
 	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12 \n" +
 	"\vkey_missing\x18\x90\x03 \x01(\bR\n" +
-	"keyMissing\"\x89\x02\n" +
+	"keyMissing\x12?\n" +
+	"\x0fmember_policies\x18\xda\x05 \x03(\v2\x15.tarn.v1.MemberPolicyR\x0ememberPolicies\"w\n" +
+	"\fMemberPolicy\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x1d\n" +
+	"\n" +
+	"of_replica\x18\x03 \x01(\bR\tofReplica\x12 \n" +
+	"\vreplaceable\x18\x04 \x01(\bR\vreplaceable\"\x89\x02\n" +
 	"\rHistoryExtent\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
@@ -12754,7 +13081,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xf4\x12\n" +
+	"replicated\"\x90\x13\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -12815,7 +13142,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rremoval_check\x18\xe0\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
 	"\x04pins\x18\xe1\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x12D\n" +
 	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x12D\n" +
-	"\x10missed_deletions\x18\xea\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x0fmissedDeletions\x127\n" +
+	"\x10missed_deletions\x18\xea\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x0fmissedDeletions\x12\x1a\n" +
+	"\bown_keep\x18\xda\x05 \x01(\bR\aownKeep\x127\n" +
 	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -12884,17 +13212,22 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
 	"\bretrying\x18\x04 \x01(\bR\bretrying\x12&\n" +
 	"\x0ereceived_marks\x18\xe8\x02 \x01(\bR\rreceivedMarks\x12+\n" +
-	"\x11needs_full_stream\x18\x9c\x04 \x01(\bR\x0fneedsFullStream\"\xb6\x01\n" +
+	"\x11needs_full_stream\x18\x9c\x04 \x01(\bR\x0fneedsFullStream\"\xe8\x01\n" +
 	"\n" +
 	"KeepPolicy\x12'\n" +
 	"\x05rules\x18\x01 \x03(\v2\x11.tarn.v1.KeepRuleR\x05rules\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\"\n" +
 	"\flater_claims\x18\xde\x02 \x03(\tR\vlaterClaims\x12C\n" +
-	"\x0flater_claims_at\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rlaterClaimsAt\"\x9e\x01\n" +
+	"\x0flater_claims_at\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rlaterClaimsAt\x120\n" +
+	"\bprefixes\x18\xda\x05 \x03(\v2\x13.tarn.v1.KeptPrefixR\bprefixes\"\x9e\x01\n" +
 	"\bKeepRule\x12.\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04upTo\x12/\n" +
 	"\x05every\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05every\x121\n" +
-	"\x05until\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"Z\n" +
+	"\x05until\x18\xde\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"V\n" +
+	"\n" +
+	"KeptPrefix\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"Z\n" +
 	"\x0eRetentionCause\x120\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x18.tarn.v1.RetentionReasonR\x06reason\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xba\x01\n" +
@@ -12969,7 +13302,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xfe\t\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x91\f\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -13011,8 +13344,21 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\bpool_key\x18\x9c\x04 \x01(\bR\apoolKey\x12,\n" +
 	"\x11unencrypted_below\x18\x9d\x04 \x01(\tR\x10unencryptedBelow\x12\"\n" +
 	"\x04ways\x18\xd8\x04 \x01(\v2\r.tarn.v1.WaysR\x04ways\x12\"\n" +
-	"\fonly_exports\x18\xd9\x04 \x01(\bR\vonlyExportsB\x15\n" +
-	"\x13_expiring_snapshots\"\xb6\x01\n" +
+	"\fonly_exports\x18\xd9\x04 \x01(\bR\vonlyExports\x12?\n" +
+	"\x0ethinned_series\x18\xda\x05 \x03(\v2\x17.tarn.v1.SnapshotSeriesR\rthinnedSeries\x121\n" +
+	"\x14thinned_series_count\x18\xdb\x05 \x01(\x05R\x12thinnedSeriesCount\x12:\n" +
+	"\rsyncoid_skips\x18\xdc\x05 \x03(\v2\x14.tarn.v1.SyncoidSkipR\fsyncoidSkips\x12-\n" +
+	"\x12syncoid_skip_count\x18\xdd\x05 \x01(\x05R\x10syncoidSkipCount\x122\n" +
+	"\x14unmatched_exclusions\x18\xde\x05 \x03(\tR\x13unmatchedExclusionsB\x15\n" +
+	"\x13_expiring_snapshots\"e\n" +
+	"\x0eSnapshotSeries\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x1d\n" +
+	"\n" +
+	"whole_name\x18\x02 \x01(\bR\twholeName\x12\x1c\n" +
+	"\tsnapshots\x18\x03 \x01(\x05R\tsnapshots\"D\n" +
+	"\vSyncoidSkip\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
+	"\texcept_on\x18\x02 \x03(\tR\bexceptOn\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -13706,7 +14052,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"'REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE\x10\x12\x12%\n" +
 	"!REPLICA_ERROR_CODE_STREAM_REFUSED\x10\x13\x12)\n" +
 	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14\x12(\n" +
-	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\x90\x04\n" +
+	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xac\x04\n" +
 	"\x0fRetentionReason\x12 \n" +
 	"\x1cRETENTION_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RETENTION_REASON_NEWEST\x10\x01\x12\x1b\n" +
@@ -13725,7 +14071,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1aRETENTION_REASON_HOLD_TIME\x10\r\x12\"\n" +
 	"\x1eRETENTION_REASON_FORMER_POLICY\x10\x0e\x12\x1c\n" +
 	"\x18RETENTION_REASON_EARLIER\x10\x0f\x12\x1e\n" +
-	"\x1aRETENTION_REASON_INHERITED\x10\x10*\x89\x02\n" +
+	"\x1aRETENTION_REASON_INHERITED\x10\x10\x12\x1a\n" +
+	"\x16RETENTION_REASON_NAMED\x10\x11*\x89\x02\n" +
 	"\x0fDivergentReason\x12 \n" +
 	"\x1cDIVERGENT_REASON_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19DIVERGENT_REASON_FAILOVER\x10\x01\x12\x1b\n" +
@@ -13850,7 +14197,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 110)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -13892,363 +14239,372 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*MirrorSlot)(nil),            // 37: tarn.v1.MirrorSlot
 	(*ShareOrigin)(nil),           // 38: tarn.v1.ShareOrigin
 	(*ReplicaHistory)(nil),        // 39: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 40: tarn.v1.HistoryExtent
-	(*StateList)(nil),             // 41: tarn.v1.StateList
-	(*HistoryState)(nil),          // 42: tarn.v1.HistoryState
-	(*Serving)(nil),               // 43: tarn.v1.Serving
-	(*Fencing)(nil),               // 44: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 45: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 46: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 47: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 48: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 49: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 50: tarn.v1.Consent
-	(*LossReport)(nil),            // 51: tarn.v1.LossReport
-	(*Loss)(nil),                  // 52: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 53: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 54: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 55: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 56: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 57: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 58: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 59: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 60: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 61: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 62: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 63: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 64: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 65: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 66: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 67: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 68: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 69: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 70: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 71: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 72: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 73: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 74: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 75: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 76: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 77: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 78: tarn.v1.Host
-	(*SignOfLife)(nil),            // 79: tarn.v1.SignOfLife
-	(*DrainTarget)(nil),           // 80: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 81: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 82: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 83: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 84: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 85: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 86: tarn.v1.UserMessage
-	(*DiscardedRecord)(nil),       // 87: tarn.v1.DiscardedRecord
-	(*DiscardedKeep)(nil),         // 88: tarn.v1.DiscardedKeep
-	(*FieldViolation)(nil),        // 89: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 90: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 91: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 92: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 93: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 94: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 95: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 96: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 97: tarn.v1.AuditLink
-	(*User)(nil),                  // 98: tarn.v1.User
-	(*Lock)(nil),                  // 99: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 100: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 101: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 102: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 103: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 104: tarn.v1.NextStep
-	(*Tree)(nil),                  // 105: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 106: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 107: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 108: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 109: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 110: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 111: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 112: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 113: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 114: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 115: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 116: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 117: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 118: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 119: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 120: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 121: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 122: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 123: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 124: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 125: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 126: tarn.v1.DiskTrouble
-	nil,                           // 127: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 128: tarn.v1.Share.MetadataEntry
-	nil,                           // 129: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 130: tarn.v1.Replica.MetadataEntry
-	nil,                           // 131: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 132: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 133: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 134: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 135: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 136: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 137: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 138: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 139: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 140: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 141: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 142: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 143: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 144: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 145: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 146: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 147: tarn.v1.PlannedMove
+	(*MemberPolicy)(nil),          // 40: tarn.v1.MemberPolicy
+	(*HistoryExtent)(nil),         // 41: tarn.v1.HistoryExtent
+	(*StateList)(nil),             // 42: tarn.v1.StateList
+	(*HistoryState)(nil),          // 43: tarn.v1.HistoryState
+	(*Serving)(nil),               // 44: tarn.v1.Serving
+	(*Fencing)(nil),               // 45: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 46: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 47: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 48: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 49: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 50: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 51: tarn.v1.Consent
+	(*LossReport)(nil),            // 52: tarn.v1.LossReport
+	(*Loss)(nil),                  // 53: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 54: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 55: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 56: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 57: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 58: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 59: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 60: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 61: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 62: tarn.v1.KeepRule
+	(*KeptPrefix)(nil),            // 63: tarn.v1.KeptPrefix
+	(*RetentionCause)(nil),        // 64: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 65: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 66: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 67: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 68: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 69: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 70: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 71: tarn.v1.ManageFinding
+	(*SnapshotSeries)(nil),        // 72: tarn.v1.SnapshotSeries
+	(*SyncoidSkip)(nil),           // 73: tarn.v1.SyncoidSkip
+	(*BaseFinding)(nil),           // 74: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 75: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 76: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 77: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 78: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 79: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 80: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 81: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 82: tarn.v1.Host
+	(*SignOfLife)(nil),            // 83: tarn.v1.SignOfLife
+	(*DrainTarget)(nil),           // 84: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 85: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 86: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 87: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 88: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 89: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 90: tarn.v1.UserMessage
+	(*DiscardedRecord)(nil),       // 91: tarn.v1.DiscardedRecord
+	(*DiscardedKeep)(nil),         // 92: tarn.v1.DiscardedKeep
+	(*FieldViolation)(nil),        // 93: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 94: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 95: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 96: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 97: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 98: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 99: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 100: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 101: tarn.v1.AuditLink
+	(*User)(nil),                  // 102: tarn.v1.User
+	(*Lock)(nil),                  // 103: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 104: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 105: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 106: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 107: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 108: tarn.v1.NextStep
+	(*Tree)(nil),                  // 109: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 110: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 111: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 112: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 113: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 114: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 115: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 116: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 117: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 118: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 119: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 120: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 121: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 122: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 123: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 124: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 125: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 126: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 127: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 128: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 129: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 130: tarn.v1.DiskTrouble
+	nil,                           // 131: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 132: tarn.v1.Share.MetadataEntry
+	nil,                           // 133: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 134: tarn.v1.Replica.MetadataEntry
+	nil,                           // 135: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 136: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 137: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 138: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 139: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 140: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 141: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 142: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 143: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 144: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 145: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 146: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 147: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 148: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 149: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 150: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 151: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	127, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	143, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	143, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	131, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	147, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	147, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	128, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	144, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	143, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	143, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	44,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	132, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	148, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	147, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	147, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	45,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	129, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	52,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	52,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	143, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	133, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	53,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	53,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
+	147, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	71,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	43,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	100, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	75,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	44,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	104, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	38,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	39,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	36,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	102, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	105, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	143, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	106, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	109, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	147, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	35,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	116, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	145, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	120, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	149, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
 	37,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 29: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	143, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	40,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	55,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	143, // 33: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	41,  // 34: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	143, // 35: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 36: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 37: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 38: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	143, // 39: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 40: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 41: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 42: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	50,  // 43: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	51,  // 44: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	143, // 45: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	49,  // 46: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	47,  // 47: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	46,  // 48: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	143, // 49: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	45,  // 50: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	48,  // 51: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	26,  // 52: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	112, // 53: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	125, // 54: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	143, // 55: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	66,  // 56: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	143, // 57: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	143, // 58: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	143, // 59: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	50,  // 60: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	46,  // 61: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 62: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	143, // 63: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 64: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 65: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	23,  // 66: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	143, // 67: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	143, // 68: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	144, // 69: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	143, // 70: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	144, // 71: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	53,  // 72: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	143, // 73: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	144, // 74: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	143, // 75: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	51,  // 76: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	65,  // 77: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	52,  // 78: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
-	0,   // 79: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 80: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	143, // 81: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	143, // 82: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	143, // 83: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	130, // 84: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	71,  // 85: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	76,  // 86: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	143, // 87: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	59,  // 88: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	65,  // 89: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	57,  // 90: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	101, // 91: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	143, // 92: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	56,  // 93: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	110, // 94: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	55,  // 95: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	120, // 96: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	122, // 97: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	123, // 98: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	124, // 99: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	111, // 100: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	12,  // 101: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	143, // 102: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 103: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 104: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	143, // 105: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	143, // 106: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	144, // 107: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	58,  // 108: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	20,  // 109: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	143, // 110: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	59,  // 111: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	13,  // 112: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	40,  // 113: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	108, // 114: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	31,  // 115: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	144, // 116: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	144, // 117: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	14,  // 118: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	143, // 119: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	61,  // 120: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	143, // 121: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	144, // 122: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	144, // 123: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	143, // 124: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	15,  // 125: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	143, // 126: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	62,  // 127: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	143, // 128: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	63,  // 129: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	143, // 130: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	143, // 131: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	66,  // 132: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	16,  // 133: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	143, // 134: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	65,  // 135: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	68,  // 136: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	143, // 137: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	143, // 138: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	143, // 139: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	107, // 140: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	146, // 141: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	143, // 142: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	143, // 143: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	143, // 144: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 145: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	131, // 146: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	143, // 147: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	143, // 148: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	143, // 149: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 150: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 151: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 152: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	143, // 153: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	143, // 154: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 155: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	132, // 156: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	143, // 157: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	143, // 158: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 159: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	133, // 160: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	143, // 161: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	82,  // 162: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 163: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 164: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 165: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	143, // 166: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	143, // 167: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	134, // 168: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	66,  // 169: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	143, // 170: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 171: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	143, // 172: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	77,  // 173: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	143, // 174: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	81,  // 175: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	80,  // 176: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	147, // 177: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	143, // 178: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	120, // 179: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	79,  // 180: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 181: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	135, // 182: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	143, // 183: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	136, // 184: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	143, // 185: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	143, // 186: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	87,  // 187: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	88,  // 188: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	137, // 189: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	144, // 190: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	144, // 191: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 192: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	144, // 193: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	51,  // 194: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	79,  // 195: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	94,  // 196: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	138, // 197: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	143, // 198: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	143, // 199: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	143, // 200: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	143, // 201: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	144, // 202: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	143, // 203: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 204: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	143, // 205: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	143, // 206: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	143, // 207: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 208: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	103, // 209: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 210: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	143, // 211: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 212: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	51,  // 213: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 214: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 215: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	143, // 216: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	106, // 217: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	139, // 218: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	109, // 219: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	140, // 220: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	106, // 221: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	108, // 222: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	144, // 223: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	143, // 224: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	111, // 225: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	143, // 226: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	105, // 227: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	141, // 228: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 229: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	143, // 230: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	142, // 231: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	118, // 232: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	112, // 233: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	143, // 234: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 235: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	143, // 236: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	143, // 237: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	143, // 238: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	144, // 239: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 240: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	52,  // 241: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	242, // [242:242] is the sub-list for method output_type
-	242, // [242:242] is the sub-list for method input_type
-	242, // [242:242] is the sub-list for extension type_name
-	242, // [242:242] is the sub-list for extension extendee
-	0,   // [0:242] is the sub-list for field type_name
+	147, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	41,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	56,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	40,  // 33: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
+	147, // 34: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	42,  // 35: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	147, // 36: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 37: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 38: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 39: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	147, // 40: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 41: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 42: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 43: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	51,  // 44: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	52,  // 45: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	147, // 46: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	50,  // 47: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	48,  // 48: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	47,  // 49: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	147, // 50: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	46,  // 51: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	49,  // 52: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	26,  // 53: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	116, // 54: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	129, // 55: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	147, // 56: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	68,  // 57: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	147, // 58: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	147, // 59: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	147, // 60: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	51,  // 61: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	47,  // 62: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 63: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	147, // 64: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 65: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 66: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	23,  // 67: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	147, // 68: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	147, // 69: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	148, // 70: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	147, // 71: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	148, // 72: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	54,  // 73: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	147, // 74: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	148, // 75: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	147, // 76: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	52,  // 77: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	67,  // 78: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	53,  // 79: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	0,   // 80: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 81: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	147, // 82: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	147, // 83: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	147, // 84: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	134, // 85: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	75,  // 86: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	80,  // 87: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	147, // 88: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	60,  // 89: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	67,  // 90: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	58,  // 91: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	105, // 92: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	147, // 93: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	57,  // 94: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	114, // 95: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	56,  // 96: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	124, // 97: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	126, // 98: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	127, // 99: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	128, // 100: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	115, // 101: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	12,  // 102: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
+	147, // 103: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 104: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 105: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	147, // 106: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	147, // 107: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	148, // 108: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	59,  // 109: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	20,  // 110: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	147, // 111: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	60,  // 112: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	13,  // 113: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	41,  // 114: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	112, // 115: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	31,  // 116: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	148, // 117: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	148, // 118: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	14,  // 119: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	147, // 120: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	62,  // 121: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	147, // 122: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	63,  // 123: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
+	148, // 124: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	148, // 125: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	147, // 126: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	147, // 127: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	15,  // 128: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	147, // 129: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	64,  // 130: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	147, // 131: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	65,  // 132: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	147, // 133: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	147, // 134: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	68,  // 135: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	16,  // 136: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	147, // 137: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	67,  // 138: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	70,  // 139: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	147, // 140: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	147, // 141: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	147, // 142: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	111, // 143: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	150, // 144: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	72,  // 145: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
+	73,  // 146: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
+	147, // 147: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	147, // 148: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	147, // 149: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 150: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	135, // 151: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	147, // 152: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	147, // 153: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	147, // 154: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 155: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 156: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 157: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	147, // 158: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	147, // 159: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 160: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	136, // 161: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	147, // 162: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	147, // 163: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 164: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	137, // 165: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	147, // 166: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	86,  // 167: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 168: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 169: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 170: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	147, // 171: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	147, // 172: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	138, // 173: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	68,  // 174: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	147, // 175: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 176: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	147, // 177: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	81,  // 178: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	147, // 179: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	85,  // 180: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	84,  // 181: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	151, // 182: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	147, // 183: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	124, // 184: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	83,  // 185: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 186: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	139, // 187: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	147, // 188: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	140, // 189: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	147, // 190: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	147, // 191: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	91,  // 192: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	92,  // 193: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	141, // 194: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	148, // 195: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	148, // 196: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 197: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	148, // 198: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	52,  // 199: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	83,  // 200: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	98,  // 201: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	142, // 202: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	147, // 203: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	147, // 204: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	147, // 205: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	147, // 206: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	148, // 207: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	147, // 208: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 209: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	147, // 210: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	147, // 211: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	147, // 212: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 213: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	107, // 214: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 215: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	147, // 216: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 217: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	52,  // 218: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 219: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 220: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	147, // 221: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	110, // 222: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	143, // 223: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	113, // 224: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	144, // 225: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	110, // 226: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	112, // 227: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	148, // 228: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	147, // 229: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	115, // 230: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	147, // 231: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	109, // 232: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	145, // 233: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 234: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	147, // 235: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	146, // 236: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	122, // 237: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	116, // 238: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	147, // 239: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 240: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	147, // 241: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	147, // 242: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	147, // 243: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	148, // 244: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 245: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	53,  // 246: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	247, // [247:247] is the sub-list for method output_type
+	247, // [247:247] is the sub-list for method input_type
+	247, // [247:247] is the sub-list for extension type_name
+	247, // [247:247] is the sub-list for extension extendee
+	0,   // [0:247] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -14258,15 +14614,15 @@ func file_tarn_v1_types_proto_init() {
 	}
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
-	file_tarn_v1_types_proto_msgTypes[36].OneofWrappers = []any{}
 	file_tarn_v1_types_proto_msgTypes[38].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      33,
-			NumMessages:   110,
+			NumMessages:   114,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

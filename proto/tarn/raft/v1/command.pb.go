@@ -2880,7 +2880,9 @@ type SetReplicaKeep struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Keep  string                 `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// End the grace period of former retention policies. Without effect before command version 9, which has none.
-	Now           bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
+	Now bool `protobuf:"varint,350,opt,name=now,proto3" json:"now,omitempty"`
+	// See SetReplicaKeepRequest.follow_group.
+	FollowGroup   bool `protobuf:"varint,730,opt,name=follow_group,json=followGroup,proto3" json:"follow_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2932,6 +2934,13 @@ func (x *SetReplicaKeep) GetKeep() string {
 func (x *SetReplicaKeep) GetNow() bool {
 	if x != nil {
 		return x.Now
+	}
+	return false
+}
+
+func (x *SetReplicaKeep) GetFollowGroup() bool {
+	if x != nil {
+		return x.FollowGroup
 	}
 	return false
 }
@@ -8240,11 +8249,12 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10replace_metadata\x18\x04 \x01(\bR\x0freplaceMetadata\x1a>\n" +
 	"\x10SetMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"G\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"k\n" +
 	"\x0eSetReplicaKeep\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x11\n" +
-	"\x03now\x18\xde\x02 \x01(\bR\x03now\"(\n" +
+	"\x03now\x18\xde\x02 \x01(\bR\x03now\x12\"\n" +
+	"\ffollow_group\x18\xda\x05 \x01(\bR\vfollowGroup\"(\n" +
 	"\rEndHostShares\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\"\x81\x01\n" +
 	"\rDeleteReplica\x12\x0e\n" +

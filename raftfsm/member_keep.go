@@ -1,0 +1,107 @@
+package raftfsm
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/internal/cause"
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// The replica of a member has the Replica.keep of its group's replica on that pool, and the member has the tarn:keep of its
+// group. Since Version14 each can have its own.
+
+// HasOwnPolicy reports whether a member has a tarn:keep of its own.
+func HasOwnPolicy(member *tarnv1.Share) bool {
+	return IsMember(member) && slices.Contains(member.GetOwnSpecKeys(), extraspec.KeepKey)
+}
+
+// KeepsApart reports whether the replica r of a member does not follow the policy of ofGroup, its group's replica on that
+// pool. One that got its policy below Version14 is known only by the difference. r may be nil.
+func KeepsApart(r, ofGroup *tarnv1.Replica) bool {
+	return r != nil && (r.GetOwnKeep() || r.GetKeep() != ofGroup.GetKeep())
+}
+
+// ownKeep returns Replica.keep and Replica.own_keep after a command that names the replica r of s.
+func (tx *txn) ownKeep(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.SetReplicaKeep) (keep string, own bool, err *Error) {
+	if !c.GetFollowGroup() {
+		return c.GetKeep(), tx.s.minVersion >= Version14 && IsMember(s) && c.GetKeep() != "", nil
+	}
+	group, ok := tx.s.Share(s.GetGroupId())
+	if !ok || !IsMember(s) {
+		return "", false, refuseFor(cause.Unsupported, "follow_group", "share %q is no member of a group; `--keep share` selects its policy", s.GetName())
+	}
+	return tx.s.Beside(group, r).GetKeep(), false, nil
+}
+
+// spreadKeep passes a change of ofGroup's policy on to the replica r of a member, unless that has its own.
+func (tx *txn) spreadKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica, c *raftv1.SetReplicaKeep) *Error {
+	if tx.s.minVersion < Version14 || !KeepsApart(r, ofGroup) {
+		_, err := tx.changeKeep(m, r, &tarnv1.Replica{Keep: c.GetKeep()}, c.GetNow())
+		return err
+	}
+	if !r.GetOwnKeep() && r.GetKeep() != "" { // the group may now get the same policy, and then another
+		next := proto.CloneOf(r)
+		next.OwnKeep = true
+		tx.saveReplica(r, next)
+	}
+	return nil
+}
+
+// inheritKeep gives the new copy r of a member the policy of ofGroup, or the member's own on the pool of ofGroup's predecessor.
+func (tx *txn) inheritKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica) {
+	if tx.s.minVersion < Version14 {
+		return
+	}
+	r.Keep = ofGroup.GetKeep() // an off-site host's default would count as its own
+	former, _ := tx.s.Replica(cmp.Or(ofGroup.GetMetadata()[extraspec.ReplacesKey], ofGroup.GetMovesFrom(), ofGroup.GetSpareFor()))
+	if own := tx.s.Beside(m, former); former.GetShareId() == ofGroup.GetShareId() && KeepsApart(own, former) {
+		r.Keep, r.OwnKeep = own.GetKeep(), own.GetKeep() != ""
+	}
+}
+
+// recoverPolicy gives a member the own tarn:keep that the label of its copy has, if any.
+func (tx *txn) recoverPolicy(member, said *tarnv1.Share) {
+	if policy := said.GetExtraSpecs()[extraspec.KeepKey]; policy != "" && tx.s.minVersion >= Version14 {
+		member.ExtraSpecs[extraspec.KeepKey], member.OwnSpecKeys = policy, []string{extraspec.KeepKey}
+	}
+}
+
+// KeepsNames reports whether a share, one of its members, or a replica of those has a policy with a rule keep:PREFIX.
+func (s *state) KeepsNames(share *tarnv1.Share) bool {
+	for _, m := range append(s.MembersOf(share), share) {
+		for r := range s.replicasOf(m.GetId()) {
+			if extraspec.KeepsNames(r.GetKeep()) || extraspec.KeepsNames(extraspec.KeepText(m, nil)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkKeptNames refuses a new policy with a rule keep:PREFIX while a host of the share would ignore that. Any of them may
+// have to send the snapshots.
+func (tx *txn) checkKeptNames(field string, s *tarnv1.Share, old, next string) *Error {
+	if old == next || !extraspec.KeepsNames(next) {
+		return nil
+	}
+	for r := range tx.s.replicasOf(s.GetId()) {
+		if h, _ := tx.s.Host(r.GetHostId()); h.GetCapabilities()[extraspec.KeepsNamesCapability] != "true" {
+			return refuseFor(cause.NeedsUpgrade, field, "the agent of host %s does not know the rule keep:PREFIX yet; upgrade it", h.GetName())
+		}
+	}
+	return nil
+}
+
+// usesPoliciesOf14 reports whether a command has a rule keep:PREFIX, or returns a member to its group's policy.
+func usesPoliciesOf14(cmd *raftv1.Command) bool {
+	policies := policiesOf(cmd)
+	for _, f := range cmd.GetBeginRecovery().GetFound() {
+		policies = append(policies, f.GetKeep(), f.GetSource().GetKeep(), extraspec.KeepText(f.GetShare(), nil))
+	}
+	return cmd.GetSetReplicaKeep().GetFollowGroup() || slices.ContainsFunc(policies, extraspec.KeepsNames)
+}
