@@ -14,6 +14,9 @@ import (
 // it (OpenZFS commit 63a26454ba).
 const encryptionSince = 202
 
+// developmentPatch is the last number of a development build's version. X.Y.99 may lack the fixes of every X.Y.Z.
+const developmentPatch = 99
+
 // OwnKeyLocation, in place of a key file, stands for the dataset's keylocation. That must not be prompt.
 const OwnKeyLocation = ""
 
@@ -95,6 +98,9 @@ func hasSafeDecryptingSends(versions string) bool {
 		return false
 	}
 	release := 100*major + minor
+	if patch == developmentPatch { // any commit between the branching of X.Y and that of the next release
+		return release > 203
+	}
 	return release > 203 || release == 203 && patch >= 3 || release == 202 && patch >= 8
 }
 

@@ -235,8 +235,9 @@ func checkVersion(version string) Finding {
 	return Fine("zfs", "OpenZFS %s", version)
 }
 
-// toolsAndModule matches the output of `zfs version`, up to each minor version.
-var toolsAndModule = regexp.MustCompile(`^zfs-(\d+\.\d+).*\nzfs-kmod-(\d+\.\d+)`)
+// toolsAndModule matches the output of `zfs version`, up to each minor version. A development build, X.Y.99, is not of
+// the release X.Y.
+var toolsAndModule = regexp.MustCompile(`^zfs-(\d+\.\d+(?:\.99)?).*\nzfs-kmod-(\d+\.\d+(?:\.99)?)`)
 
 // checkTools notes tools of another release than the kernel's module, as Ubuntu's newer kernels bring about.
 func checkTools(versions string) []Finding {

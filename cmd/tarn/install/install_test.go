@@ -146,6 +146,7 @@ func TestJoiningMachineTakesTheLeaseTimesOfTheCluster(t *testing.T) {
 func TestToolsOfAnotherRelease(t *testing.T) {
 	for said, notes := range map[string]int{
 		"zfs-2.1.5-1ubuntu6~22.04.4\nzfs-kmod-2.2.2-0ubuntu9\n": 1, "zfs-2.3.2-2\nzfs-kmod-2.3.9-0+deb13u1\n": 0, "": 0,
+		"zfs-2.2.8-1\nzfs-kmod-2.2.99-1\n": 1, "zfs-2.2.99-1\nzfs-kmod-2.2.99-1\n": 0,
 	} {
 		if got := checkTools(said); len(got) != notes {
 			t.Errorf("%q: %+v", said, got)
