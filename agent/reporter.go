@@ -12,6 +12,7 @@ import (
 
 	"tarn/agent/hostparts"
 	"tarn/agent/inquiry"
+	"tarn/agent/pools"
 	"tarn/agent/ring"
 	"tarn/agent/saved"
 	"tarn/agent/ways"
@@ -149,12 +150,12 @@ func (r *reporter) encodable(req *tarnv1.ReportRequest) *tarnv1.ReportRequest {
 }
 
 func (h *hostPools) reports() []*tarnv1.PoolReport {
-	var pools []*tarnv1.PoolReport
+	var all []*tarnv1.PoolReport
 	for _, p := range h.Status() {
-		pools = append(pools, &tarnv1.PoolReport{
+		all = append(all, &tarnv1.PoolReport{
 			Name: p.Name, TotalCapacityGib: float64(p.Size) / gib, FreeCapacityGib: float64(p.Free) / gib, Health: p.Health,
-			Shortages: h.rooms[p.Name].Shortages(), Integrity: h.damages[p.Name].Report(),
+			Shortages: h.rooms[p.Name].Shortages(), Integrity: h.damages[p.Name].Report(), Reservations: pools.ReportReservations(p.Reservations),
 		})
 	}
-	return pools
+	return all
 }

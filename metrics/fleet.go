@@ -213,8 +213,8 @@ func (h HostSample) emit(of scrape) {
 
 // emit is used by both the leader and the agent. The caller sets the labels host and pool.
 func (p PoolSample) emit(of scrape) {
-	of.gauge("tarn_pool_size_bytes", "Size of the pool.", p.Size)
-	of.gauge("tarn_pool_free_bytes", "Unused space of the pool.", p.Free)
+	of.gauge("tarn_pool_size_bytes", "Usable size of the pool, without parity.", p.Size)
+	of.gauge("tarn_pool_free_bytes", "Space of the pool that can be written.", p.Free)
 	of.gauge("tarn_pool_reserved_bytes", "Space that the scheduler leaves free.", p.Reserve)
 	of.gauge("tarn_pool_healthy", "1 while the pool's health is ONLINE; absent while its host is down.", valueOrNaN(!p.HostDown, boolValue(p.Healthy)))
 }

@@ -15,7 +15,7 @@ import (
 var shownProperties = []string{
 	"guid", "createtxg", "", // written or unique
 	"mounted", PropMountpoint, PropCanMount, PropReadOnly, "origin", "used", "usedbysnapshots", "referenced", "available", PropQuota, PropRefQuota,
-	"type", "refreservation",
+	"type", "refreservation", "usedbyrefreservation", "reservation",
 }
 
 // settable are the native properties that the engine may set, in addition to the replicated ones in
@@ -67,6 +67,7 @@ func (h *Host) Create(ctx context.Context, name string, props map[string]string,
 	if err != nil {
 		return err
 	}
+	defer func() { err = h.blameReservations(ctx, err) }()
 	_, err = h.run(ctx, "create", name, append(args, name)...)
 	slash := strings.LastIndexByte(name, '/')
 	if !parents || !errors.Is(err, ErrNotExist) || slash < 0 {

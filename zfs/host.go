@@ -41,7 +41,7 @@ type Config struct {
 
 // Host runs zfs(8) and zpool(8) on this machine. All methods are safe for concurrent use, return
 // classified errors of type *Error, and honour ctx. It caches only the capabilities of the tools and
-// pools.
+// pools, and the results of Pools.
 type Host struct {
 	runner
 	cfg   Config
@@ -75,6 +75,10 @@ type Host struct {
 
 	mu       sync.Mutex
 	features map[string]poolFeatures // by pool, of the pools seen so far
+	gauges   map[string]*spaceGauge  // by pool
+
+	listing sync.Mutex // guards status
+	status  Memo[[]PoolStatus]
 }
 
 // New validates cfg and returns a Host without running any command. ZFS need not be available yet: the
@@ -85,6 +89,7 @@ func New(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h := &Host{cfg: cfg, log: cfg.Logger, pools: slices.Clone(cfg.Pools), user: slices.Clone(cfg.UserProperties), features: map[string]poolFeatures{}}
+	h.gauges = map[string]*spaceGauge{}
 	if h.log == nil {
 		h.log = slog.New(slog.DiscardHandler)
 	}

@@ -161,6 +161,10 @@ func (d *Dataset) fill(r record) (err error) {
 		d.Volume = r.value == "volume"
 	case "refreservation":
 		d.RefReservation, err = parseNumber(r.value)
+	case "usedbyrefreservation":
+		d.UnusedRefReservation, err = parseNumber(r.value)
+	case "reservation":
+		d.Reservation, err = parseNumber(r.value)
 	case "guid":
 		d.GUID, err = parseGUID(r.value)
 	case "createtxg":

@@ -297,11 +297,25 @@ func (h *Host) resumable(pool string) bool {
 }
 
 // Pools returns the status of the configured pools, in the configured order. A pool that is not
-// imported has the health UNAVAIL and no size.
+// imported has the health UNAVAIL and no size. It runs no command while all pools are unchanged.
 func (h *Host) Pools(ctx context.Context) ([]PoolStatus, error) {
 	if err := h.ready(ctx); err != nil {
 		return nil, err
 	}
+	var sum Revision // each only rises
+	for _, pool := range h.pools {
+		sum += h.Revision(pool)
+	}
+	h.listing.Lock()
+	defer h.listing.Unlock()
+	list, err := h.status.Get(sum, nil, func() ([]PoolStatus, error) { return h.listPools(ctx) })
+	list = slices.Clone(list)
+	h.addUsableSpace(ctx, list)
+	return list, err
+}
+
+// listPools returns the configured pools as zpool list shows them.
+func (h *Host) listPools(ctx context.Context) ([]PoolStatus, error) {
 	args := []string{"list", "-H", "-o", "name,guid,health,size,free"}
 	if h.build.zpoolExact {
 		args[1] = "-Hp"

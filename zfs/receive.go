@@ -61,7 +61,7 @@ func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader
 	if h.isFuse() {
 		stream = newGuard(head, stream)
 	}
-	return h.finishReceive(ctx, req, header, h.feed(ctx, inv, head, stream))
+	return h.blameReservations(ctx, h.finishReceive(ctx, req, header, h.feed(ctx, inv, head, stream)))
 }
 
 func (h *Host) receiveInvocation(req ReceiveRequest, header StreamHeader) (invocation, error) {

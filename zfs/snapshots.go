@@ -38,7 +38,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
 		return &Error{Op: "snapshot", Object: names[0], Class: ErrInvalid, Text: fmt.Sprintf("%d names are too long for one command", len(names))}
 	}
 	_, err = h.run(ctx, "snapshot", names[0], append([]string{"snapshot"}, names...)...)
-	return err
+	return h.blameOwnReservation(ctx, names, err)
 }
 
 // RenameSnapshot renames a snapshot of a dataset. Its GUID does not change.

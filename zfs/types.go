@@ -78,6 +78,10 @@ type Dataset struct {
 	RefQuota   int64 // like Quota, but snapshots do not count; 0 for none
 	// RefReservation is the space that is set aside for its own data. A thick volume has one.
 	RefReservation int64
+	// UnusedRefReservation is the part of Used that is only set aside.
+	UnusedRefReservation int64
+	// Reservation is like RefReservation, but snapshots and the datasets below count. Only the parent's Used includes it.
+	Reservation int64
 	// SnapshotsUsed is the part of Used that destroying all snapshots would free.
 	SnapshotsUsed int64
 	// Written is the number of bytes changed since the newest snapshot. 0 means that the live data
@@ -154,13 +158,16 @@ type Hold struct {
 	Created  time.Time
 }
 
-// PoolStatus is a pool as zpool list shows it. Sizes are bytes.
+// PoolStatus is the state of a pool. Sizes are bytes.
 type PoolStatus struct {
 	Name   string
 	GUID   GUID
 	Health string // ONLINE, DEGRADED, SUSPENDED, ...
-	Size   int64
-	Free   int64
+	// Size and Free are usable space, without parity. Reserved space is not free.
+	Size int64
+	Free int64
+	// Reservations are sorted, largest first, and must not be modified. They may be minutes old.
+	Reservations []Reservation
 }
 
 // SendRequest asks for a stream. Either ResumeToken alone is set, or To and perhaps From.

@@ -182,6 +182,9 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = e.addContents(ctx, q, found)
 	}
+	if err == nil && found.GetObstacle() == "" && !q.GetSecondary() {
+		err = e.addReservations(ctx, q, found)
+	}
 	if err == nil && found.GetObstacle() == "" && !q.GetBackup() && hostparts.HasPaths(e.Host) {
 		err = e.addWays(ctx, q, found)
 	}

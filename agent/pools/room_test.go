@@ -122,3 +122,11 @@ func TestAThirdOfAQuotaStaysFree(t *testing.T) {
 		}
 	}
 }
+
+// Parity and thick volumes can make a pool nearly full that zpool list calls almost empty.
+func TestNearlyFullPoolKeepsItsStates(t *testing.T) {
+	p := &tightPool{limited: "tank", size: 100_000 * mib, free: 6000 * mib, snapshots: slices.Repeat([]retention.Rank{recent}, 100)}
+	if room := p.room(t); len(p.snapshots) != 100 || room.Crowded() {
+		t.Errorf("%d are left, crowded: %v", len(p.snapshots), room.Crowded())
+	}
+}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -82,7 +82,7 @@ func TestPoolsComeAndGo(t *testing.T) {
 		t.Errorf("missing: %v, %v", w.Missing("pond"), w.Missing("tank"))
 	}
 	want := []zfs.PoolStatus{tank, {Name: "pond", Health: "UNAVAIL"}}
-	if got := w.Status(); !slices.Equal(got, want) {
+	if got := w.Status(); !reflect.DeepEqual(got, want) {
 		t.Errorf("status %+v", got)
 	}
 	w.refuse = errors.New("no right to create")

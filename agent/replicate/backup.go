@@ -137,16 +137,20 @@ func (w *Worker) readKey(ctx context.Context) error {
 	return err
 }
 
-// thickVolumeReport returns the error report for a volume whose reservation leaves no room for a snapshot, or nil.
-func (w *Worker) thickVolumeReport() *tarnv1.ReplicaError {
+// reservationReport returns the error report for a dataset whose refreservation leaves no room for a snapshot, or nil.
+func (w *Worker) reservationReport() *tarnv1.ReplicaError {
 	t, _ := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
 	d := w.s.f.ds
-	if d == nil || !d.Volume || d.RefReservation == 0 || !errors.Is(t.Err, zfs.ErrNoSpace) {
+	if d == nil || d.RefReservation == 0 || !errors.Is(t.Err, zfs.ErrNoSpace) {
 		return nil
+	}
+	noun := "dataset"
+	if d.Volume {
+		noun = "volume"
 	}
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, Since: timestamppb.New(t.Failing), Retrying: true,
-		Message: fmt.Sprintf("volume %s gets no snapshot: it is thick, so that needs %s of free space besides its reservation. Make room, or run `zfs set refreservation=none %s`",
-			d.Name, display.Bytes(min(t.Dirty, d.RefReservation)), display.ShellWord(d.Name)),
+		Message: fmt.Sprintf("%s %s gets no snapshot: that needs %s of free space besides its refreservation. Make room, or run `zfs set refreservation=none %s`",
+			noun, d.Name, display.Bytes(min(t.Dirty, d.RefReservation)), display.ShellWord(d.Name)),
 	}
 }

@@ -263,8 +263,8 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	if len(w.s.differing()) > 0 {
 		return w.propertiesReport()
 	}
-	if thick := w.thickVolumeReport(); thick != nil {
-		return thick
+	if reserved := w.reservationReport(); reserved != nil {
+		return reserved
 	}
 	var worst *failure
 	var of kind

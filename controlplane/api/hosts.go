@@ -63,6 +63,7 @@ func (s *hosts) expand(v *raftfsm.View, stored *tarnv1.Host, heard func() *obser
 		if m, ok := s.Soft.Pool(h.GetId(), p.GetName()); ok {
 			p.TotalCapacityGib, p.FreeCapacityGib, p.Health = m.GetTotalCapacityGib(), m.GetFreeCapacityGib(), m.GetHealth()
 			p.AllocatedCapacityGib = max(p.GetTotalCapacityGib()-p.GetFreeCapacityGib(), 0)
+			p.Reservations = proto.CloneOf(m.GetReservations())
 		}
 	}
 	if h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {

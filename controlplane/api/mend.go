@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/internal/cause"
 	"tarn/internal/display"
+	"tarn/internal/reserved"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -39,9 +40,11 @@ func (s *replicas) MendReplica(ctx context.Context, req *tarnv1.MendReplicaReque
 		out.Names = append(out.Names, cmp.Or(share.GetName(), share.GetId()))
 	}
 	pool, _ := s.Soft.Pool(r.GetHostId(), r.GetPool())
-	if out.NeededBytes, out.FreeBytes = s.sourceBytes(v, damaged), int64(pool.GetFreeCapacityGib()*(1<<30)); out.GetNeededBytes() > out.GetFreeBytes() {
-		return nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the present one, and its pool has %s free: add space, or make a copy elsewhere with `tarn replica create %s --to HOST`",
-			display.Bytes(out.GetNeededBytes()), display.Bytes(out.GetFreeBytes()), r.GetShareId())
+	own, others := reserved.Split(pool.GetReservations(), r.GetDataset())
+	if out.NeededBytes, out.FreeBytes = s.sourceBytes(v, damaged), int64(pool.GetFreeCapacityGib()*(1<<30))+own; out.GetNeededBytes() > out.GetFreeBytes() {
+		host, _ := v.Host(r.GetHostId())
+		return nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the present one, and its pool has %s free: %s, or make a copy elsewhere with `tarn replica create %s --to HOST`",
+			display.Bytes(out.GetNeededBytes()), display.Bytes(out.GetFreeBytes()), cmp.Or(reserved.Advice(others, host.GetName()), "add space"), r.GetShareId())
 	}
 	if !req.GetDryRun() {
 		_, err = s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_ResyncReplica{ResyncReplica: order}})

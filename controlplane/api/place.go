@@ -104,7 +104,7 @@ func usageOn(v *raftfsm.View, h *tarnv1.Host) func(string) schedule.Usage {
 func (p *placer) measure(h *tarnv1.Host) {
 	for _, pool := range h.GetPools() {
 		if m, ok := p.soft.Pool(h.GetId(), pool.GetName()); ok {
-			p.inv.SetCapacity(schedule.PoolRef{HostID: h.GetId(), Pool: pool.GetName()}, m.GetTotalCapacityGib(), m.GetFreeCapacityGib())
+			p.inv.SetReport(schedule.PoolRef{HostID: h.GetId(), Pool: pool.GetName()}, m)
 		}
 	}
 }

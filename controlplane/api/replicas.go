@@ -99,6 +99,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		ReplicationType:  share.GetReplicationType(),
 		AvailabilityZone: req.GetAvailabilityZone(),
 		OnlyHost:         onlyHost,
+		Dataset:          req.GetDataset(),
 		InPlace:          req.GetFromDataset() != "",
 		Active:           &schedule.PoolRef{HostID: active.GetHostId(), Pool: active.GetPool()},
 		Existing:         existingPlacements(siblings),

@@ -11,6 +11,7 @@ import (
 
 	"tarn/controlplane/observe"
 	"tarn/internal/display"
+	"tarn/internal/reserved"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -168,8 +169,17 @@ func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen
 	t.checkShortages(h, about, report)
 	if _, lost := seen.PoolLost(p.GetName()); !lost && display.NearlyFull(p, free, total) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_NEARLY_FULL, about: about, command: "tarn runbook full pool"},
-			"pool %s of host %s is nearly full: it has %.1f of %.1f GiB free. See `tarn runbook full pool`.", p.GetName(), h.GetName(), free, total)
+			"pool %s of host %s is nearly full: it has %.1f of %.1f GiB free%s. See `tarn runbook full pool`.",
+			p.GetName(), h.GetName(), free, total, reservationsFact(h, report))
 	}
+}
+
+// reservationsFact returns a clause that names the reservations of a pool, or "".
+func reservationsFact(h *tarnv1.Host, report *tarnv1.PoolReport) string {
+	if advice := reserved.Advice(report.GetReservations(), h.GetName()); advice != "" {
+		return "; " + advice
+	}
+	return ""
 }
 
 // checkLeftovers finds orphaned datasets, divergent copies and refused agents.
@@ -272,6 +282,9 @@ func (t *tally) checkShortages(h *tarnv1.Host, about *tarnv1.ProblemResource, re
 	for _, s := range report.GetShortages() {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SPACE_SHORT, about: about, command: "tarn runbook full pool"}
 		place, remedy := "pool "+report.GetName(), "Add space"
+		if advice := reserved.Advice(report.GetReservations(), h.GetName()); advice != "" {
+			remedy = "Besides, " + advice + ". Do that"
+		}
 		if s.GetDataset() != "" {
 			place, remedy = "the quota of "+display.ShellWord(s.GetDataset()), "Replace the quota by a refquota"
 			f.about = &tarnv1.ProblemResource{Kind: about.GetKind(), Id: about.GetId(), Name: h.GetName() + "#" + s.GetDataset()}

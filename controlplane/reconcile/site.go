@@ -342,7 +342,7 @@ func Inventory(view *raftfsm.View, observed *observe.Snapshot) *schedule.Invento
 			continue
 		}
 		for name, p := range observed.Hosts[h.GetId()].Pools {
-			inv.SetCapacity(schedule.PoolRef{HostID: h.GetId(), Pool: name}, p.GetTotalCapacityGib(), p.GetFreeCapacityGib())
+			inv.SetReport(schedule.PoolRef{HostID: h.GetId(), Pool: name}, p)
 		}
 	}
 	return inv

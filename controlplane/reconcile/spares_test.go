@@ -104,3 +104,16 @@ func TestPlanForTheCopyOfATree(t *testing.T) {
 		w.after(2*time.Minute, want)
 	}
 }
+
+// An upgraded agent reports its usable space, which may be none where the raw figure was nearly all.
+func TestPoolThatTurnsOutFullKeepsItsReplicas(t *testing.T) {
+	w := zoneWorld(t, "a b c")
+	w.addKept("s", "a", 2)
+	w.after(2*time.Minute, "A b")
+	w.hosts["a"].full, w.hosts["b"].full = true, true
+	w.after(10*time.Minute, "A b")
+	w.hosts["b"].cut = true
+	w.after(3*time.Minute, "A b c+")
+	w.hosts["b"].cut = false
+	w.after(5*time.Minute, "A b") // the spare goes, and not the copy on the full pool
+}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"tarn/internal/extraspec"
+	"tarn/internal/reserved"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -296,13 +297,27 @@ func (s *search) avoided(e *poolEntry) string {
 }
 
 func (s *search) hasRoom(e *poolEntry) bool {
+	if own, _ := reserved.Split(e.reservations, s.Dataset); own > 0 {
+		larger := *e
+		larger.free += float64(own) / (1 << 30)
+		larger.measure()
+		e = &larger
+	}
 	return e.fit >= s.SizeGiB && (s.UsedGiB == 0 || e.free < 0 || e.free-e.dataReserve() >= s.UsedGiB)
 }
 
 func (s *search) capacity(e *poolEntry) string {
-	switch {
-	case s.InPlace, s.hasRoom(e):
+	if s.InPlace || s.hasRoom(e) {
 		return ""
+	}
+	if _, others := reserved.Split(e.reservations, s.Dataset); others != nil {
+		return s.lackOfRoom(e) + "; " + reserved.Advice(others, e.host.GetName())
+	}
+	return s.lackOfRoom(e)
+}
+
+func (s *search) lackOfRoom(e *poolEntry) string {
+	switch {
 	case e.fit >= s.SizeGiB:
 		return fmt.Sprintf("its %.1f GiB of data would take the pool's reserve (free %.1f, reserve %.1f)", s.UsedGiB, e.free, e.dataReserve())
 	case e.total <= 0:

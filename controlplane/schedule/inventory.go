@@ -65,6 +65,8 @@ type poolEntry struct {
 	// free is negative if the free space is unknown.
 	free  float64
 	usage Usage
+	// reservations are as last reported, or nil.
+	reservations *tarnv1.Reservations
 
 	// Computed from the above.
 	fit     int64
@@ -160,6 +162,14 @@ func (inv *Inventory) SetCapacity(ref PoolRef, total, free float64) {
 		return
 	}
 	e.reindex(func() { e.total, e.free = total, free })
+}
+
+// SetReport is SetCapacity for a host's report, which also has the pool's reservations.
+func (inv *Inventory) SetReport(ref PoolRef, report *tarnv1.PoolReport) {
+	inv.SetCapacity(ref, report.GetTotalCapacityGib(), report.GetFreeCapacityGib())
+	if e := inv.pool(ref); e != nil {
+		e.reservations = report.GetReservations()
+	}
 }
 
 func (e *poolEntry) reindex(change func()) {

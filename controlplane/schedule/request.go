@@ -42,6 +42,8 @@ type Request struct {
 	// OnlyHost restricts the choice to host@backend#pool, host#pool, host@backend, a host's
 	// name or its id.
 	OnlyHost string
+	// Dataset is the name that the user gave the replica, if any. It may use the reservation of a dataset above it.
+	Dataset string
 	// InPlace is true if the data are on the pool already, so that no free space is needed.
 	InPlace bool
 	// OnePath is true if all replicas are mounted at the same path, so that they need different hosts.

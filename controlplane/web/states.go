@@ -197,6 +197,8 @@ type poolRow struct {
 	Fill       int
 	FillTone   tone
 	Free, Size string
+	// Reserved is the empty space that reservations keep, or "".
+	Reserved string
 }
 
 func (v *visit) hostRow(h *tarnv1.Host) *hostRow {
@@ -221,6 +223,9 @@ func (v *visit) hostRow(h *tarnv1.Host) *hostRow {
 func poolRowOf(p *tarnv1.Pool, reported bool) poolRow {
 	free, total := p.GetFreeCapacityGib(), p.GetTotalCapacityGib()
 	row := poolRow{Pool: p, State: mark{good, strings.ToLower(p.GetHealth())}, Free: display.Bytes(int64(free * (1 << 30))), Size: display.Bytes(int64(total * (1 << 30)))}
+	if r := p.GetReservations(); r != nil {
+		row.Reserved = display.Bytes(r.GetUnusedBytes())
+	}
 	if total > 0 {
 		row.Fill = int(100*(total-free)/total + 0.5)
 	}

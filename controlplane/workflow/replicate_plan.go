@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"path"
 	"slices"
 	"strings"
@@ -15,7 +13,6 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/internal/cause"
-	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -75,7 +72,7 @@ func (r *replication) checkPoolKey(h *tarnv1.Host, pool string) error {
 	}
 	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top (agents before 0.8 report none)"
 	if extraspec.PoolCan(h, pool, extraspec.EncryptsCapability) {
-		needs = "OpenZFS 2.2.8, 2.3.3 or later, and a key at the top of its pool"
+		needs = "OpenZFS 2.2.8, 2.3.3 or later (not the development builds 2.2.99 and 2.3.99), and a key at the top of its pool"
 	}
 	return refused(cause.Unsupported, "%s inherits the key of its pool, so %s needs %s", r.req.GetDataset(), place, needs).
 		next("name another pool. A dataset that is no share yet can go to any pool with --backup, and is then never promoted")
@@ -153,6 +150,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	if err != nil {
 		return nil, err
 	}
+	r.planSpace(plan)
 	return plan, r.planAccess(plan, t.GetExtraSpecs()) // last, so that no export is ended for a request that fails anyway
 }
 
@@ -333,27 +331,5 @@ func (r *replication) choosePool(found *tarnv1.ManageFinding, poolKey bool) erro
 	default:
 		r.pool = slices.MaxFunc(fit, func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
 	}
-	if p := poolOf(r.to, r.pool); r.copyDataset() == "" && !hasRoom(p, found) {
-		return refused(cause.NoPlace, "%s#%s %s", to, r.pool, lackOfRoom(p, found)).next("make room there, or name another pool of `tarn pool list`")
-	}
-	return nil
-}
-
-// lackOfRoom says why hasRoom is false.
-func lackOfRoom(p *tarnv1.Pool, found *tarnv1.ManageFinding) string {
-	const gib = 1 << 30
-	reserve := p.GetTotalCapacityGib() * float64(p.GetReservedPercentage()) / 100
-	needed := math.Ceil(float64(found.GetSizeGib()) / max(1, p.GetMaxOverSubscriptionRatio()))
-	text := fmt.Sprintf("has %s free, and needs %.0f GiB", display.Bytes(int64(p.GetFreeCapacityGib()*gib)), needed)
-	if reserve > 0 {
-		text += " beside its reserve of " + display.Bytes(int64(reserve*gib))
-	}
-	return text + fmt.Sprintf(" for the copy: the share has %s of data, and a size of %d GiB. Sizes are whole GiB, at least one",
-		display.Bytes(found.GetUsedBytes()), found.GetSizeGib())
-}
-
-// hasRoom reports whether a share fits into a pool's free space, by the scheduler's formula.
-func hasRoom(p *tarnv1.Pool, found *tarnv1.ManageFinding) bool {
-	free := p.GetFreeCapacityGib() - p.GetTotalCapacityGib()*float64(p.GetReservedPercentage())/100
-	return float64(found.GetSizeGib()) <= math.Floor(free)*max(1, p.GetMaxOverSubscriptionRatio())
+	return r.checkRoom(found)
 }

@@ -338,7 +338,16 @@ var poolView = view[*tarnv1.PoolView]{
 		{"TOTAL", func(p *tarnv1.PoolView) string { return gibText(p.GetPool().GetTotalCapacityGib()) }},
 		{"FREE", func(p *tarnv1.PoolView) string { return gibText(p.GetPool().GetFreeCapacityGib()) }},
 		{"PROVISIONED", func(p *tarnv1.PoolView) string { return gibText(p.GetPool().GetProvisionedCapacityGib()) }},
+		{"RESERVATIONS", reservationsText},
 	},
+}
+
+// reservationsText returns the empty space that reservations keep in a pool.
+func reservationsText(p *tarnv1.PoolView) string {
+	if r := p.GetPool().GetReservations(); r != nil {
+		return bytesText(r.GetUnusedBytes())
+	}
+	return "-"
 }
 
 func gibText(gib float64) string { return fmt.Sprintf("%.1f GiB", gib) }

@@ -73,17 +73,3 @@ func (a *app) otherShareText(ctx context.Context, shareID, to string) string {
 	}
 	return text + "; `tarn replica create " + shellWord(shareID) + " --to " + to + "` copies that"
 }
-
-func leftOutBytes(all []*tarnv1.LeftOutDataset) (n int64) {
-	for _, d := range all {
-		if !d.GetBelowShare() {
-			n += d.GetUsedBytes()
-		}
-	}
-	return n
-}
-
-// copiedBytes returns the size of a dataset that is to be replicated, without the datasets that are left out.
-func copiedBytes(found *tarnv1.ManageFinding) int64 {
-	return max(0, found.GetUsedBytes()-leftOutBytes(found.GetTree().GetLeftOut())-found.GetTree().GetAsideBytes())
-}

@@ -14,6 +14,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/controlplane/workflow"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -104,7 +105,7 @@ func describeShare(s *tarnv1.Share, replicas []*tarnv1.Replica) listedShare {
 			row.Dataset, row.Active, row.UsedBytes = datasetOf(r), display.PlaceAmong(r, replicas), r.GetObserved().GetUsedBytes()
 			row.leftOut = r.GetObserved().GetLeftOut()
 			row.reported = r.GetObserved() != nil
-			row.UsedBytes = max(0, row.UsedBytes-leftOutBytes(row.leftOut)-r.GetObserved().GetAsideBytes())
+			row.UsedBytes = max(0, row.UsedBytes-workflow.LeftOutBytes(row.leftOut)-r.GetObserved().GetAsideBytes())
 			continue
 		}
 		one := listedCopy{ID: r.GetId(), Host: placeOf(r.GetHost(), r.GetAvailabilityZone()), Pool: r.GetPool(), State: enumText(r.GetReplicaState())}

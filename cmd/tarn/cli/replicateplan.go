@@ -27,6 +27,7 @@ func (c *replicateCmd) printWholePlan(ctx context.Context, a *app, req *tarnv1.R
 	printPoolKeyPlan(a.stderr, req, plan)
 	c.printHistoryPlan(a.stderr, req, plan)
 	c.printThinned(a.stderr, plan)
+	printSpacePlan(a.stderr, plan)
 	if _, err := a.shareType(ctx, plan.GetShareType()); connect.CodeOf(err) == connect.CodeNotFound {
 		fmt.Fprintf(a.stderr, "  the share type %s is created\n", plan.GetShareType())
 	}
@@ -37,7 +38,7 @@ func (c *replicateCmd) printPlan(ctx context.Context, a *app, req *tarnv1.Replic
 	w, p := a.stderr, plan.GetPreview()
 	found := p.GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
-		c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), plan.GetShareType())
+		c.Dataset, req.GetFromHost(), bytesText(workflow.CopiedBytes(found)), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), plan.GetShareType())
 	fmt.Fprintf(w, "  %s\n", adoptionText(found))
 	if c.Recursive {
 		a.printTreePlan(ctx, w, found.GetTree(), req.GetToHost())
@@ -210,7 +211,7 @@ const backupLimits = "a backup is never promoted, reverted or served to clients;
 func (c *replicateCmd) printBackupPlan(ctx context.Context, a *app, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
 	w, found := a.stderr, plan.GetPreview().GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s) becomes the backup %s, of type %s:\n",
-		c.Dataset, req.GetFromHost(), bytesText(copiedBytes(found)), req.GetName(), plan.GetShareType())
+		c.Dataset, req.GetFromHost(), bytesText(workflow.CopiedBytes(found)), req.GetName(), plan.GetShareType())
 	fmt.Fprintln(w, "  it gets snapshots, bookmarks and the properties tarn:*; its mounts and its other properties stay as they are")
 	fmt.Fprintf(w, "  %s\n", backupLimits)
 	if c.Recursive {

@@ -26,7 +26,7 @@ func (c *MarkCmd) Run(ctx context.Context, a *App) error {
 	case errors.Is(err, rootcmd.ErrNotActive):
 		return command.Fail(command.ExitNotFound, "%w", err).Next("`tarn list` shows the datasets, and the hosts on which they are active")
 	case errors.Is(err, zfs.ErrNoSpace):
-		return command.Fail(command.ExitRefused, "no state was marked: %w", err).Next("make room; a thick volume needs none after `zfs set refreservation=none VOLUME`")
+		return command.Fail(command.ExitRefused, "no state was marked: %w", err)
 	case err != nil:
 		return err
 	}

@@ -3714,6 +3714,7 @@ type PoolReport struct {
 	Shortages []*SpaceShortage `protobuf:"bytes,350,rep,name=shortages,proto3" json:"shortages,omitempty"`
 	// Unset until it is known, and for storage without scrubs.
 	Integrity     *PoolIntegrity `protobuf:"bytes,450,opt,name=integrity,proto3" json:"integrity,omitempty"`
+	Reservations  *Reservations  `protobuf:"bytes,740,opt,name=reservations,proto3" json:"reservations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3786,6 +3787,13 @@ func (x *PoolReport) GetShortages() []*SpaceShortage {
 func (x *PoolReport) GetIntegrity() *PoolIntegrity {
 	if x != nil {
 		return x.Integrity
+	}
+	return nil
+}
+
+func (x *PoolReport) GetReservations() *Reservations {
+	if x != nil {
+		return x.Reservations
 	}
 	return nil
 }
@@ -6706,7 +6714,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vPurgeReport\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04gone\x18\x02 \x01(\bR\x04gone\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x80\x02\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xbc\x02\n" +
 	"\n" +
 	"PoolReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
@@ -6714,7 +6722,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
 	"\x06health\x18\x04 \x01(\tR\x06health\x125\n" +
 	"\tshortages\x18\xde\x02 \x03(\v2\x16.tarn.v1.SpaceShortageR\tshortages\x125\n" +
-	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\"o\n" +
+	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12:\n" +
+	"\freservations\x18\xe4\x05 \x01(\v2\x15.tarn.v1.ReservationsR\freservations\"o\n" +
 	"\rSpaceShortage\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
@@ -7112,16 +7121,17 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*CheckRecoveryResponse)(nil), // 94: tarn.v1.CheckRecoveryResponse
 	(*HistoryState)(nil),          // 95: tarn.v1.HistoryState
 	(*PoolIntegrity)(nil),         // 96: tarn.v1.PoolIntegrity
-	(*TransferProgress)(nil),      // 97: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 98: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 99: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 100: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 101: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 102: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 103: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 104: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 105: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 106: tarn.v1.StateList
+	(*Reservations)(nil),          // 97: tarn.v1.Reservations
+	(*TransferProgress)(nil),      // 98: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 99: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 100: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 101: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 102: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 103: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 104: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 105: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 106: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 107: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -7217,78 +7227,79 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	70,  // 90: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
 	38,  // 91: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
 	96,  // 92: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	67,  // 93: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	74,  // 94: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	65,  // 95: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	97,  // 96: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	47,  // 97: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	98,  // 98: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	48,  // 99: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	99,  // 100: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	49,  // 101: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	49,  // 102: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	81,  // 103: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	100, // 104: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	46,  // 105: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	101, // 106: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	45,  // 107: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	43,  // 108: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	55,  // 109: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	102, // 110: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	41,  // 111: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	61,  // 112: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	2,   // 113: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	40,  // 114: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
-	42,  // 115: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	63,  // 116: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	44,  // 117: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	65,  // 118: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	74,  // 119: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	74,  // 120: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	74,  // 121: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	74,  // 122: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	74,  // 123: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	51,  // 124: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	59,  // 125: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	51,  // 126: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	51,  // 127: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	65,  // 128: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	65,  // 129: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	65,  // 130: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	74,  // 131: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	58,  // 132: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	75,  // 133: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	74,  // 134: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	103, // 135: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	74,  // 136: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	74,  // 137: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	103, // 138: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	104, // 139: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	74,  // 140: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	74,  // 141: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	76,  // 142: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	105, // 143: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	74,  // 144: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	14,  // 145: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	65,  // 146: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	65,  // 147: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	41,  // 148: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	106, // 149: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 150: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 151: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 152: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	50,  // 153: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 154: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 155: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 156: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 157: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	52,  // 158: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 159: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	155, // [155:160] is the sub-list for method output_type
-	150, // [150:155] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	97,  // 93: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
+	67,  // 94: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	74,  // 95: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	65,  // 96: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	98,  // 97: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	47,  // 98: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	99,  // 99: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	48,  // 100: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	100, // 101: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	49,  // 102: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	49,  // 103: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	81,  // 104: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	101, // 105: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	46,  // 106: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	102, // 107: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	45,  // 108: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	43,  // 109: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	55,  // 110: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	103, // 111: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	41,  // 112: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	61,  // 113: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	2,   // 114: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	40,  // 115: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	42,  // 116: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	63,  // 117: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	44,  // 118: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	65,  // 119: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	74,  // 120: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	74,  // 121: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	74,  // 122: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	74,  // 123: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	74,  // 124: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	51,  // 125: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	59,  // 126: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	51,  // 127: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	51,  // 128: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	65,  // 129: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	65,  // 130: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	65,  // 131: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	74,  // 132: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	58,  // 133: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	75,  // 134: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	74,  // 135: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	104, // 136: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	74,  // 137: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	74,  // 138: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	104, // 139: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	105, // 140: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	74,  // 141: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	74,  // 142: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	76,  // 143: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	106, // 144: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	74,  // 145: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	14,  // 146: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	65,  // 147: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	65,  // 148: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	41,  // 149: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	107, // 150: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 151: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 152: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 153: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	50,  // 154: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 155: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 156: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 157: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 158: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	52,  // 159: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 160: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	156, // [156:161] is the sub-list for method output_type
+	151, // [151:156] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

@@ -1894,7 +1894,11 @@ type ReplicatePlan struct {
 	// Unset for a backup. If the access to the dataset is a reason to refuse the request, the plan is a detail of the error.
 	Access *AccessPlan `protobuf:"bytes,600,opt,name=access,proto3" json:"access,omitempty"`
 	// The export with fsid=0 on the host of a new copy.
-	CopyNfs4Root  *ForeignExport `protobuf:"bytes,601,opt,name=copy_nfs4_root,json=copyNfs4Root,proto3" json:"copy_nfs4_root,omitempty"`
+	CopyNfs4Root *ForeignExport `protobuf:"bytes,601,opt,name=copy_nfs4_root,json=copyNfs4Root,proto3" json:"copy_nfs4_root,omitempty"`
+	// Set if the source's pool has no room for the first snapshots, or reservations leave it nearly full.
+	TightSource *TightPool `protobuf:"bytes,740,opt,name=tight_source,json=tightSource,proto3" json:"tight_source,omitempty"`
+	// Set if the data of a new copy may not fit, or reservations leave its pool nearly full.
+	TightCopy     *TightPool `protobuf:"bytes,741,opt,name=tight_copy,json=tightCopy,proto3" json:"tight_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1995,6 +1999,20 @@ func (x *ReplicatePlan) GetAccess() *AccessPlan {
 func (x *ReplicatePlan) GetCopyNfs4Root() *ForeignExport {
 	if x != nil {
 		return x.CopyNfs4Root
+	}
+	return nil
+}
+
+func (x *ReplicatePlan) GetTightSource() *TightPool {
+	if x != nil {
+		return x.TightSource
+	}
+	return nil
+}
+
+func (x *ReplicatePlan) GetTightCopy() *TightPool {
+	if x != nil {
+		return x.TightCopy
 	}
 	return nil
 }
@@ -8132,6 +8150,85 @@ func (x *MendReplicaResponse) GetFreeBytes() int64 {
 	return 0
 }
 
+// TightPool is a pool that may lack the space for a plan.
+type TightPool struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Host      string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Pool      string                 `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	FreeBytes int64                  `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// 0 if the plan fits for now.
+	NeededBytes int64 `protobuf:"varint,4,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
+	// Those that the dataset cannot use.
+	Reservations  *Reservations `protobuf:"bytes,5,opt,name=reservations,proto3" json:"reservations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TightPool) Reset() {
+	*x = TightPool{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TightPool) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TightPool) ProtoMessage() {}
+
+func (x *TightPool) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TightPool.ProtoReflect.Descriptor instead.
+func (*TightPool) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *TightPool) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *TightPool) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *TightPool) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *TightPool) GetNeededBytes() int64 {
+	if x != nil {
+		return x.NeededBytes
+	}
+	return 0
+}
+
+func (x *TightPool) GetReservations() *Reservations {
+	if x != nil {
+		return x.Reservations
+	}
+	return nil
+}
+
 var File_tarn_v1_shares_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_shares_proto_rawDesc = "" +
@@ -8311,7 +8408,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
 	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12*\n" +
-	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\x9b\x03\n" +
+	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\x87\x04\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
@@ -8324,7 +8421,10 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bpool_key\x18\x9e\x04 \x01(\bR\apoolKey\x12,\n" +
 	"\x11unencrypted_below\x18\x9f\x04 \x01(\tR\x10unencryptedBelow\x12,\n" +
 	"\x06access\x18\xd8\x04 \x01(\v2\x13.tarn.v1.AccessPlanR\x06access\x12=\n" +
-	"\x0ecopy_nfs4_root\x18\xd9\x04 \x01(\v2\x16.tarn.v1.ForeignExportR\fcopyNfs4Root\"B\n" +
+	"\x0ecopy_nfs4_root\x18\xd9\x04 \x01(\v2\x16.tarn.v1.ForeignExportR\fcopyNfs4Root\x126\n" +
+	"\ftight_source\x18\xe4\x05 \x01(\v2\x12.tarn.v1.TightPoolR\vtightSource\x122\n" +
+	"\n" +
+	"tight_copy\x18\xe5\x05 \x01(\v2\x12.tarn.v1.TightPoolR\ttightCopy\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +
@@ -8862,7 +8962,14 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05names\x18\x01 \x03(\tR\x05names\x12!\n" +
 	"\fneeded_bytes\x18\x02 \x01(\x03R\vneededBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x03 \x01(\x03R\tfreeBytes*_\n" +
+	"free_bytes\x18\x03 \x01(\x03R\tfreeBytes\"\xb0\x01\n" +
+	"\tTightPool\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
+	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x03 \x01(\x03R\tfreeBytes\x12!\n" +
+	"\fneeded_bytes\x18\x04 \x01(\x03R\vneededBytes\x129\n" +
+	"\freservations\x18\x05 \x01(\v2\x15.tarn.v1.ReservationsR\freservations*_\n" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x15\n" +
@@ -9029,7 +9136,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(Condition)(0),                        // 1: tarn.v1.Condition
@@ -9137,385 +9244,390 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*PurgeDivergentCopyRequest)(nil),     // 103: tarn.v1.PurgeDivergentCopyRequest
 	(*MendReplicaRequest)(nil),            // 104: tarn.v1.MendReplicaRequest
 	(*MendReplicaResponse)(nil),           // 105: tarn.v1.MendReplicaResponse
-	nil,                                   // 106: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 107: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 108: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 109: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 110: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 111: tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	nil,                                   // 112: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 113: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 114: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 115: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 116: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 117: tarn.v1.RecoveredShare.RecordedEntry
-	nil,                                   // 118: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 119: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 120: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 121: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 122: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 123: google.protobuf.Timestamp
-	(*Tree)(nil),                          // 124: tarn.v1.Tree
-	(*WantedCopy)(nil),                    // 125: tarn.v1.WantedCopy
-	(*durationpb.Duration)(nil),           // 126: google.protobuf.Duration
-	(Unencrypted)(0),                      // 127: tarn.v1.Unencrypted
-	(*ManageFinding)(nil),                 // 128: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 129: tarn.v1.BaseFinding
-	(*ClientAccess)(nil),                  // 130: tarn.v1.ClientAccess
-	(*Share)(nil),                         // 131: tarn.v1.Share
-	(*AccessRule)(nil),                    // 132: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 133: tarn.v1.Replica
-	(*AccessPlan)(nil),                    // 134: tarn.v1.AccessPlan
-	(*ForeignExport)(nil),                 // 135: tarn.v1.ForeignExport
-	(Status)(0),                           // 136: tarn.v1.Status
-	(*FieldViolation)(nil),                // 137: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 138: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 139: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 140: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 141: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 142: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 143: tarn.v1.OwnerSilent
-	(*BindMount)(nil),                     // 144: tarn.v1.BindMount
-	(*Promotion)(nil),                     // 145: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 146: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 147: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 148: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 149: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 150: tarn.v1.LockAction
-	(*Lock)(nil),                          // 151: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 152: tarn.v1.UserMessage
-	(*Host)(nil),                          // 153: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 154: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 155: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 156: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 157: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 158: tarn.v1.UnknownReplica
-	(*RecordedDataset)(nil),               // 159: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 160: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 161: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 162: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 163: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 164: tarn.v1.DivergentDetail
+	(*TightPool)(nil),                     // 106: tarn.v1.TightPool
+	nil,                                   // 107: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 108: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 109: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 110: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 111: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 112: tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	nil,                                   // 113: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 114: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 115: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 116: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 117: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 118: tarn.v1.RecoveredShare.RecordedEntry
+	nil,                                   // 119: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 120: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 121: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 122: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 123: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 124: google.protobuf.Timestamp
+	(*Tree)(nil),                          // 125: tarn.v1.Tree
+	(*WantedCopy)(nil),                    // 126: tarn.v1.WantedCopy
+	(*durationpb.Duration)(nil),           // 127: google.protobuf.Duration
+	(Unencrypted)(0),                      // 128: tarn.v1.Unencrypted
+	(*ManageFinding)(nil),                 // 129: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 130: tarn.v1.BaseFinding
+	(*ClientAccess)(nil),                  // 131: tarn.v1.ClientAccess
+	(*Share)(nil),                         // 132: tarn.v1.Share
+	(*AccessRule)(nil),                    // 133: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 134: tarn.v1.Replica
+	(*AccessPlan)(nil),                    // 135: tarn.v1.AccessPlan
+	(*ForeignExport)(nil),                 // 136: tarn.v1.ForeignExport
+	(Status)(0),                           // 137: tarn.v1.Status
+	(*FieldViolation)(nil),                // 138: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 139: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 140: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 141: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 142: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 143: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 144: tarn.v1.OwnerSilent
+	(*BindMount)(nil),                     // 145: tarn.v1.BindMount
+	(*Promotion)(nil),                     // 146: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 147: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 148: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 149: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 150: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 151: tarn.v1.LockAction
+	(*Lock)(nil),                          // 152: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 153: tarn.v1.UserMessage
+	(*Host)(nil),                          // 154: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 155: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 156: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 157: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 158: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 159: tarn.v1.UnknownReplica
+	(*Reservations)(nil),                  // 160: tarn.v1.Reservations
+	(*RecordedDataset)(nil),               // 161: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 162: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 163: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 164: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 165: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 166: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	106, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	107, // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	122, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	107, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	108, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	109, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	123, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	110, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	124, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
-	111, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
-	125, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
+	123, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	108, // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	109, // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	110, // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	124, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	111, // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	125, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	112, // 10: tarn.v1.ManageShareRequest.extra_specs:type_name -> tarn.v1.ManageShareRequest.ExtraSpecsEntry
+	126, // 11: tarn.v1.ManageShareRequest.wanted_copy:type_name -> tarn.v1.WantedCopy
 	15,  // 12: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	126, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	112, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	126, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	127, // 16: tarn.v1.EncryptionPreview.unencrypted:type_name -> tarn.v1.Unencrypted
-	128, // 17: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	129, // 18: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	128, // 19: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	126, // 20: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	130, // 21: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
+	127, // 13: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	113, // 14: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	127, // 15: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	128, // 16: tarn.v1.EncryptionPreview.unencrypted:type_name -> tarn.v1.Unencrypted
+	129, // 17: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	130, // 18: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	129, // 19: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	127, // 20: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	131, // 21: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
 	20,  // 22: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
 	22,  // 23: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	131, // 24: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	132, // 25: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	133, // 26: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	132, // 24: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	133, // 25: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	134, // 26: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
 	19,  // 27: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	134, // 28: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
-	135, // 29: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
-	0,   // 30: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	136, // 31: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	113, // 32: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	131, // 33: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	26,  // 34: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 35: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	114, // 36: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	131, // 37: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	30,  // 38: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	31,  // 39: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	137, // 40: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	32,  // 41: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 42: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	30,  // 43: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	123, // 44: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	115, // 45: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	136, // 46: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	138, // 47: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	139, // 48: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	116, // 49: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	140, // 50: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	140, // 51: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	123, // 52: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
-	50,  // 53: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	53,  // 54: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 55: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
-	3,   // 56: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	123, // 57: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	117, // 58: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	123, // 59: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	52,  // 60: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	51,  // 61: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
-	123, // 62: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
-	141, // 63: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	4,   // 64: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	123, // 65: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 66: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	138, // 67: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	136, // 68: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	133, // 69: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	142, // 70: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	126, // 71: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	133, // 72: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	143, // 73: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	142, // 74: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	144, // 75: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
-	0,   // 76: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 77: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	145, // 78: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	118, // 79: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	123, // 80: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	119, // 81: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 82: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	136, // 83: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	146, // 84: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	147, // 85: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 86: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	148, // 87: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	149, // 88: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	120, // 89: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	150, // 90: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	150, // 91: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 92: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	151, // 93: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	150, // 94: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 95: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	132, // 96: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	149, // 97: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	147, // 98: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	121, // 99: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 100: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	152, // 101: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	126, // 102: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	89,  // 103: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	123, // 104: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	131, // 105: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	133, // 106: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	146, // 107: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	152, // 108: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	153, // 109: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	126, // 110: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	92,  // 111: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	126, // 112: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	138, // 113: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	154, // 114: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	123, // 115: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	126, // 116: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	155, // 117: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	95,  // 118: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	156, // 119: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 120: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	157, // 121: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 122: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	158, // 123: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	126, // 124: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	159, // 125: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	160, // 126: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	7,   // 127: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	6,   // 128: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	8,   // 129: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	10,  // 130: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	6,   // 131: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	11,  // 132: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	12,  // 133: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	13,  // 134: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	13,  // 135: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	33,  // 136: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	33,  // 137: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	14,  // 138: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	6,   // 139: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	24,  // 140: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	27,  // 141: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	28,  // 142: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	35,  // 143: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	36,  // 144: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	6,   // 145: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	37,  // 146: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	38,  // 147: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 148: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	40,  // 149: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	41,  // 150: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	15,  // 151: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	16,  // 152: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	14,  // 153: tarn.v1.ShareService.PreviewShareEncryption:input_type -> tarn.v1.CreateShareRequest
-	20,  // 154: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	23,  // 155: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	42,  // 156: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	39,  // 157: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	6,   // 158: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	90,  // 159: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	93,  // 160: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	45,  // 161: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	6,   // 162: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	55,  // 163: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	57,  // 164: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	6,   // 165: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	57,  // 166: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
-	60,  // 167: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	61,  // 168: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	63,  // 169: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	6,   // 170: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	42,  // 171: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	43,  // 172: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	64,  // 173: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	45,  // 174: tarn.v1.ReplicaService.PreviewReplicaEncryption:input_type -> tarn.v1.CreateReplicaRequest
-	17,  // 175: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	65,  // 176: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	40,  // 177: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	41,  // 178: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	54,  // 179: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	46,  // 180: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	47,  // 181: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	48,  // 182: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	104, // 183: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	161, // 184: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	6,   // 185: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	96,  // 186: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	102, // 187: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	103, // 188: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	98,  // 189: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	100, // 190: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	100, // 191: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	101, // 192: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	66,  // 193: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	6,   // 194: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	69,  // 195: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	71,  // 196: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	72,  // 197: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	67,  // 198: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	68,  // 199: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	42,  // 200: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	6,   // 201: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	73,  // 202: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	75,  // 203: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	6,   // 204: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	80,  // 205: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	82,  // 206: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	6,   // 207: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	76,  // 208: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	6,   // 209: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	77,  // 210: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	79,  // 211: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	6,   // 212: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	83,  // 213: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	162, // 214: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	83,  // 215: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	6,   // 216: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	85,  // 217: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	6,   // 218: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	87,  // 219: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	122, // 220: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	122, // 221: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	9,   // 222: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	122, // 223: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	5,   // 224: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	122, // 225: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	122, // 226: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	122, // 227: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	122, // 228: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	34,  // 229: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	34,  // 230: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	131, // 231: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	131, // 232: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	25,  // 233: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	131, // 234: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	29,  // 235: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	5,   // 236: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	131, // 237: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	131, // 238: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	131, // 239: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	131, // 240: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	131, // 241: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	131, // 242: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	131, // 243: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	131, // 244: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	19,  // 245: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	18,  // 246: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
-	21,  // 247: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	131, // 248: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	131, // 249: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	131, // 250: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	44,  // 251: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	91,  // 252: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	94,  // 253: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	133, // 254: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	133, // 255: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	56,  // 256: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	58,  // 257: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	59,  // 258: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	5,   // 259: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
-	145, // 260: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	62,  // 261: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	133, // 262: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	133, // 263: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	133, // 264: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	133, // 265: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	5,   // 266: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	18,  // 267: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
-	19,  // 268: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	133, // 269: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	133, // 270: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	133, // 271: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	133, // 272: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	133, // 273: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	133, // 274: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	49,  // 275: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	105, // 276: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	163, // 277: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	44,  // 278: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	97,  // 279: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	164, // 280: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	157, // 281: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	99,  // 282: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	133, // 283: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	131, // 284: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	158, // 285: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	146, // 286: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	146, // 287: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	70,  // 288: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	146, // 289: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	5,   // 290: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	146, // 291: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	146, // 292: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	146, // 293: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	148, // 294: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	74,  // 295: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	132, // 296: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	132, // 297: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	81,  // 298: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	132, // 299: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	5,   // 300: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	151, // 301: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	151, // 302: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	78,  // 303: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	151, // 304: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	5,   // 305: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	84,  // 306: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	84,  // 307: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	5,   // 308: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	152, // 309: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	86,  // 310: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	5,   // 311: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	88,  // 312: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	220, // [220:313] is the sub-list for method output_type
-	127, // [127:220] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	135, // 28: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
+	136, // 29: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
+	106, // 30: tarn.v1.ReplicatePlan.tight_source:type_name -> tarn.v1.TightPool
+	106, // 31: tarn.v1.ReplicatePlan.tight_copy:type_name -> tarn.v1.TightPool
+	0,   // 32: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	137, // 33: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	114, // 34: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	132, // 35: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	26,  // 36: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 37: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	115, // 38: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	132, // 39: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	30,  // 40: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	31,  // 41: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	138, // 42: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	32,  // 43: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 44: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	30,  // 45: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	124, // 46: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	116, // 47: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	137, // 48: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	139, // 49: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	140, // 50: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	117, // 51: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	141, // 52: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	141, // 53: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	124, // 54: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	50,  // 55: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	53,  // 56: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 57: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
+	3,   // 58: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	124, // 59: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	118, // 60: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	124, // 61: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	52,  // 62: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	51,  // 63: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	124, // 64: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	142, // 65: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	4,   // 66: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	124, // 67: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 68: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	139, // 69: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	137, // 70: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	134, // 71: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	143, // 72: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	127, // 73: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	134, // 74: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	144, // 75: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	143, // 76: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	145, // 77: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
+	0,   // 78: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 79: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	146, // 80: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	119, // 81: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	124, // 82: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	120, // 83: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 84: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	137, // 85: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	147, // 86: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	148, // 87: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 88: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	149, // 89: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	150, // 90: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	121, // 91: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	151, // 92: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	151, // 93: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 94: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	152, // 95: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	151, // 96: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 97: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	133, // 98: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	150, // 99: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	148, // 100: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	122, // 101: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 102: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	153, // 103: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	127, // 104: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	89,  // 105: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	124, // 106: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	132, // 107: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	134, // 108: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	147, // 109: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	153, // 110: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	154, // 111: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	127, // 112: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	92,  // 113: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	127, // 114: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	139, // 115: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	155, // 116: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	124, // 117: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	127, // 118: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	156, // 119: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	95,  // 120: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	157, // 121: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 122: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	158, // 123: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 124: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	159, // 125: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	127, // 126: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	160, // 127: tarn.v1.TightPool.reservations:type_name -> tarn.v1.Reservations
+	161, // 128: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	162, // 129: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	7,   // 130: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	6,   // 131: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	8,   // 132: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	10,  // 133: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	6,   // 134: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	11,  // 135: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	12,  // 136: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	13,  // 137: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	13,  // 138: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	33,  // 139: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	33,  // 140: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	14,  // 141: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	6,   // 142: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	24,  // 143: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	27,  // 144: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	28,  // 145: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	35,  // 146: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	36,  // 147: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	6,   // 148: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	37,  // 149: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	38,  // 150: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 151: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	40,  // 152: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	41,  // 153: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	15,  // 154: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	16,  // 155: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	14,  // 156: tarn.v1.ShareService.PreviewShareEncryption:input_type -> tarn.v1.CreateShareRequest
+	20,  // 157: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	23,  // 158: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	42,  // 159: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	39,  // 160: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	6,   // 161: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	90,  // 162: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	93,  // 163: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	45,  // 164: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	6,   // 165: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	55,  // 166: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	57,  // 167: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	6,   // 168: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	57,  // 169: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
+	60,  // 170: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	61,  // 171: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	63,  // 172: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	6,   // 173: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	42,  // 174: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	43,  // 175: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	64,  // 176: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	45,  // 177: tarn.v1.ReplicaService.PreviewReplicaEncryption:input_type -> tarn.v1.CreateReplicaRequest
+	17,  // 178: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	65,  // 179: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	40,  // 180: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	41,  // 181: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	54,  // 182: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	46,  // 183: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	47,  // 184: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	48,  // 185: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	104, // 186: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	163, // 187: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 188: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	96,  // 189: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	102, // 190: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	103, // 191: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	98,  // 192: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	100, // 193: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 194: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	101, // 195: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	66,  // 196: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 197: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	69,  // 198: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	71,  // 199: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	72,  // 200: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	67,  // 201: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	68,  // 202: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	42,  // 203: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 204: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	73,  // 205: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	75,  // 206: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 207: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	80,  // 208: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	82,  // 209: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 210: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	76,  // 211: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 212: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	77,  // 213: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	79,  // 214: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 215: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	83,  // 216: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	164, // 217: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	83,  // 218: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 219: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	85,  // 220: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 221: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	87,  // 222: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	123, // 223: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	123, // 224: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 225: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	123, // 226: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 227: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	123, // 228: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	123, // 229: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	123, // 230: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	123, // 231: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	34,  // 232: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	34,  // 233: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	132, // 234: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	132, // 235: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	25,  // 236: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	132, // 237: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	29,  // 238: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 239: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	132, // 240: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	132, // 241: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	132, // 242: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	132, // 243: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	132, // 244: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	132, // 245: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	132, // 246: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	132, // 247: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	19,  // 248: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	18,  // 249: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
+	21,  // 250: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	132, // 251: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	132, // 252: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	132, // 253: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	44,  // 254: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	91,  // 255: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	94,  // 256: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	134, // 257: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	134, // 258: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	56,  // 259: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	58,  // 260: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	59,  // 261: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 262: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	146, // 263: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	62,  // 264: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	134, // 265: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	134, // 266: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	134, // 267: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	134, // 268: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 269: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 270: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
+	19,  // 271: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	134, // 272: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	134, // 273: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	134, // 274: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	134, // 275: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	134, // 276: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	134, // 277: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	49,  // 278: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	105, // 279: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	165, // 280: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	44,  // 281: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	97,  // 282: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	166, // 283: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	158, // 284: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	99,  // 285: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	134, // 286: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	132, // 287: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	159, // 288: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	147, // 289: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	147, // 290: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	70,  // 291: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	147, // 292: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 293: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	147, // 294: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	147, // 295: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	147, // 296: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	149, // 297: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	74,  // 298: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	133, // 299: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	133, // 300: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	81,  // 301: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	133, // 302: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 303: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	152, // 304: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	152, // 305: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	78,  // 306: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	152, // 307: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 308: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	84,  // 309: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	84,  // 310: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 311: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	153, // 312: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	86,  // 313: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 314: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	88,  // 315: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	223, // [223:316] is the sub-list for method output_type
+	130, // [130:223] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -9544,7 +9656,7 @@ func file_tarn_v1_shares_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   117,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

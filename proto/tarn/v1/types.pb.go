@@ -7142,8 +7142,12 @@ type ManageFinding struct {
 	SyncoidSkipCount int32          `protobuf:"varint,733,opt,name=syncoid_skip_count,json=syncoidSkipCount,proto3" json:"syncoid_skip_count,omitempty"`
 	// Those patterns of Tree.exclude that match no dataset.
 	UnmatchedExclusions []string `protobuf:"bytes,734,rep,name=unmatched_exclusions,json=unmatchedExclusions,proto3" json:"unmatched_exclusions,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The part of used_bytes that is only reserved, without the datasets that are left out.
+	ReservedBytes int64 `protobuf:"varint,740,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
+	// Unset if no dataset needs free space for its next snapshot.
+	SnapshotNeed  *SnapshotNeed `protobuf:"bytes,741,opt,name=snapshot_need,json=snapshotNeed,proto3" json:"snapshot_need,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
@@ -7456,6 +7460,20 @@ func (x *ManageFinding) GetUnmatchedExclusions() []string {
 	return nil
 }
 
+func (x *ManageFinding) GetReservedBytes() int64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
+}
+
+func (x *ManageFinding) GetSnapshotNeed() *SnapshotNeed {
+	if x != nil {
+		return x.SnapshotNeed
+	}
+	return nil
+}
+
 // SnapshotSeries stands for the snapshots of a dataset or a tree whose names are the same up to their first number.
 type SnapshotSeries struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7572,6 +7590,60 @@ func (x *SyncoidSkip) GetExceptOn() []string {
 	return nil
 }
 
+// SnapshotNeed is the free space that the next snapshots of the datasets with a refreservation need besides it.
+type SnapshotNeed struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Bytes int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The dataset that needs the most.
+	Dataset       string `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotNeed) Reset() {
+	*x = SnapshotNeed{}
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotNeed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotNeed) ProtoMessage() {}
+
+func (x *SnapshotNeed) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotNeed.ProtoReflect.Descriptor instead.
+func (*SnapshotNeed) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *SnapshotNeed) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *SnapshotNeed) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
 // BaseFinding describes how replication from a source to an existing copy would continue.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7590,7 +7662,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7602,7 +7674,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7615,7 +7687,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -7676,7 +7748,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7688,7 +7760,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7701,7 +7773,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -7828,7 +7900,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7840,7 +7912,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7853,7 +7925,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Snapshot) GetId() string {
@@ -8039,7 +8111,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8051,7 +8123,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8064,7 +8136,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -8168,7 +8240,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8180,7 +8252,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8193,7 +8265,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AccessRule) GetId() string {
@@ -8307,7 +8379,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8319,7 +8391,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8332,7 +8404,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -8366,7 +8438,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8378,7 +8450,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8391,7 +8463,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -8422,7 +8494,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8434,7 +8506,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8447,7 +8519,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -8551,7 +8623,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8563,7 +8635,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8576,7 +8648,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Host) GetId() string {
@@ -8858,7 +8930,7 @@ type SignOfLife struct {
 
 func (x *SignOfLife) Reset() {
 	*x = SignOfLife{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8870,7 +8942,7 @@ func (x *SignOfLife) String() string {
 func (*SignOfLife) ProtoMessage() {}
 
 func (x *SignOfLife) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8883,7 +8955,7 @@ func (x *SignOfLife) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOfLife.ProtoReflect.Descriptor instead.
 func (*SignOfLife) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SignOfLife) GetName() string {
@@ -8916,7 +8988,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8928,7 +9000,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8941,7 +9013,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -8980,7 +9052,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8992,7 +9064,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9005,7 +9077,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -9044,8 +9116,9 @@ type Pool struct {
 	// Pools in one domain can replicate to each other. Empty: no replication here.
 	ReplicationDomain string            `protobuf:"bytes,3,opt,name=replication_domain,json=replicationDomain,proto3" json:"replication_domain,omitempty"`
 	ReplicationTypes  []ReplicationType `protobuf:"varint,4,rep,packed,name=replication_types,json=replicationTypes,proto3,enum=tarn.v1.ReplicationType" json:"replication_types,omitempty"`
-	TotalCapacityGib  float64           `protobuf:"fixed64,5,opt,name=total_capacity_gib,json=totalCapacityGib,proto3" json:"total_capacity_gib,omitempty"`
-	// Free space at registration. Reports update the value in the leader's memory.
+	// Usable space, without parity. Agents before 0.9 report the raw space, here and in free_capacity_gib.
+	TotalCapacityGib float64 `protobuf:"fixed64,5,opt,name=total_capacity_gib,json=totalCapacityGib,proto3" json:"total_capacity_gib,omitempty"`
+	// The space that could be written at registration. Reports update the value in the leader's memory.
 	FreeCapacityGib float64 `protobuf:"fixed64,6,opt,name=free_capacity_gib,json=freeCapacityGib,proto3" json:"free_capacity_gib,omitempty"`
 	// Percent of the total kept free, 0-100.
 	ReservedPercentage int32 `protobuf:"varint,7,opt,name=reserved_percentage,json=reservedPercentage,proto3" json:"reserved_percentage,omitempty"`
@@ -9065,14 +9138,16 @@ type Pool struct {
 	// host@backend#pool.
 	FullName string `protobuf:"bytes,42,opt,name=full_name,json=fullName,proto3" json:"full_name,omitempty"`
 	// The name that the pool had on this host. Its replicas get the new one.
-	FormerName    string `protobuf:"bytes,360,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
+	FormerName string `protobuf:"bytes,360,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
+	// Unset if there are none that matter, or the agent is too old to say.
+	Reservations  *Reservations `protobuf:"bytes,740,opt,name=reservations,proto3" json:"reservations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9084,7 +9159,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9097,7 +9172,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Pool) GetName() string {
@@ -9219,6 +9294,128 @@ func (x *Pool) GetFormerName() string {
 	return ""
 }
 
+func (x *Pool) GetReservations() *Reservations {
+	if x != nil {
+		return x.Reservations
+	}
+	return nil
+}
+
+// Reservations are the empty space of a pool that ZFS keeps for certain datasets. It does not count as free.
+type Reservations struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	UnusedBytes int64                  `protobuf:"varint,1,opt,name=unused_bytes,json=unusedBytes,proto3" json:"unused_bytes,omitempty"`
+	// Largest first; at most 10.
+	Largest       []*Reservation `protobuf:"bytes,2,rep,name=largest,proto3" json:"largest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reservations) Reset() {
+	*x = Reservations{}
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reservations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reservations) ProtoMessage() {}
+
+func (x *Reservations) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reservations.ProtoReflect.Descriptor instead.
+func (*Reservations) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *Reservations) GetUnusedBytes() int64 {
+	if x != nil {
+		return x.UnusedBytes
+	}
+	return 0
+}
+
+func (x *Reservations) GetLargest() []*Reservation {
+	if x != nil {
+		return x.Largest
+	}
+	return nil
+}
+
+type Reservation struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// True for the property reservation, which the datasets below may use; false for refreservation.
+	Descendants   bool  `protobuf:"varint,2,opt,name=descendants,proto3" json:"descendants,omitempty"`
+	UnusedBytes   int64 `protobuf:"varint,3,opt,name=unused_bytes,json=unusedBytes,proto3" json:"unused_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reservation) Reset() {
+	*x = Reservation{}
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reservation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reservation) ProtoMessage() {}
+
+func (x *Reservation) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
+func (*Reservation) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *Reservation) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *Reservation) GetDescendants() bool {
+	if x != nil {
+		return x.Descendants
+	}
+	return false
+}
+
+func (x *Reservation) GetUnusedBytes() int64 {
+	if x != nil {
+		return x.UnusedBytes
+	}
+	return 0
+}
+
 type AvailabilityZone struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -9230,7 +9427,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9242,7 +9439,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9255,7 +9452,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -9299,7 +9496,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9311,7 +9508,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9324,7 +9521,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -9379,7 +9576,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9391,7 +9588,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9404,7 +9601,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -9448,7 +9645,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9460,7 +9657,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9473,7 +9670,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UserMessage) GetId() string {
@@ -9585,7 +9782,7 @@ type DiscardedRecord struct {
 
 func (x *DiscardedRecord) Reset() {
 	*x = DiscardedRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9597,7 +9794,7 @@ func (x *DiscardedRecord) String() string {
 func (*DiscardedRecord) ProtoMessage() {}
 
 func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9807,7 @@ func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedRecord.ProtoReflect.Descriptor instead.
 func (*DiscardedRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DiscardedRecord) GetServer() string {
@@ -9660,7 +9857,7 @@ type DiscardedKeep struct {
 
 func (x *DiscardedKeep) Reset() {
 	*x = DiscardedKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9672,7 +9869,7 @@ func (x *DiscardedKeep) String() string {
 func (*DiscardedKeep) ProtoMessage() {}
 
 func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9685,7 +9882,7 @@ func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedKeep.ProtoReflect.Descriptor instead.
 func (*DiscardedKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DiscardedKeep) GetReplicaId() string {
@@ -9713,7 +9910,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9725,7 +9922,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9738,7 +9935,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -9767,7 +9964,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9779,7 +9976,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9792,7 +9989,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -9825,7 +10022,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9837,7 +10034,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9850,7 +10047,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -9877,7 +10074,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9889,7 +10086,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9902,7 +10099,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -9967,7 +10164,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9979,7 +10176,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9992,7 +10189,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -10022,7 +10219,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10034,7 +10231,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10047,7 +10244,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -10084,7 +10281,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10096,7 +10293,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10109,7 +10306,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -10178,7 +10375,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10190,7 +10387,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10203,7 +10400,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -10348,7 +10545,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10360,7 +10557,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10373,7 +10570,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -10431,7 +10628,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10443,7 +10640,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10456,7 +10653,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *User) GetId() string {
@@ -10573,7 +10770,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10585,7 +10782,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10598,7 +10795,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Lock) GetId() string {
@@ -10684,7 +10881,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10696,7 +10893,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10709,7 +10906,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -10748,7 +10945,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10760,7 +10957,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10773,7 +10970,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -10843,7 +11040,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10855,7 +11052,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10868,7 +11065,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -10986,7 +11183,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10998,7 +11195,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11011,7 +11208,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -11038,7 +11235,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11050,7 +11247,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11063,7 +11260,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NextStep) GetText() string {
@@ -11091,7 +11288,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11103,7 +11300,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11116,7 +11313,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -11162,7 +11359,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11174,7 +11371,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11187,7 +11384,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -11251,7 +11448,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11263,7 +11460,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11276,7 +11473,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -11413,7 +11610,7 @@ type LeftOutDataset struct {
 
 func (x *LeftOutDataset) Reset() {
 	*x = LeftOutDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11425,7 +11622,7 @@ func (x *LeftOutDataset) String() string {
 func (*LeftOutDataset) ProtoMessage() {}
 
 func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11438,7 +11635,7 @@ func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
 func (*LeftOutDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LeftOutDataset) GetDataset() string {
@@ -11482,7 +11679,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11494,7 +11691,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11507,7 +11704,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -11562,7 +11759,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11574,7 +11771,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11587,7 +11784,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -11672,7 +11869,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11684,7 +11881,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11697,7 +11894,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -11726,7 +11923,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11738,7 +11935,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11751,7 +11948,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -11791,7 +11988,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11803,7 +12000,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11816,7 +12013,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -11908,7 +12105,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11920,7 +12117,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11933,7 +12130,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -12002,7 +12199,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12014,7 +12211,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12027,7 +12224,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -12083,7 +12280,7 @@ type MemberStay struct {
 
 func (x *MemberStay) Reset() {
 	*x = MemberStay{}
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12095,7 +12292,7 @@ func (x *MemberStay) String() string {
 func (*MemberStay) ProtoMessage() {}
 
 func (x *MemberStay) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12108,7 +12305,7 @@ func (x *MemberStay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
 func (*MemberStay) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *MemberStay) GetMember() string {
@@ -12160,7 +12357,7 @@ type CheckRecoveryRequest struct {
 
 func (x *CheckRecoveryRequest) Reset() {
 	*x = CheckRecoveryRequest{}
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12172,7 +12369,7 @@ func (x *CheckRecoveryRequest) String() string {
 func (*CheckRecoveryRequest) ProtoMessage() {}
 
 func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12185,7 +12382,7 @@ func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CheckRecoveryRequest) GetHost() string {
@@ -12220,7 +12417,7 @@ type ExpectedState struct {
 
 func (x *ExpectedState) Reset() {
 	*x = ExpectedState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12232,7 +12429,7 @@ func (x *ExpectedState) String() string {
 func (*ExpectedState) ProtoMessage() {}
 
 func (x *ExpectedState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12245,7 +12442,7 @@ func (x *ExpectedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
 func (*ExpectedState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ExpectedState) GetDataset() string {
@@ -12272,7 +12469,7 @@ type CheckRecoveryResponse struct {
 
 func (x *CheckRecoveryResponse) Reset() {
 	*x = CheckRecoveryResponse{}
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12284,7 +12481,7 @@ func (x *CheckRecoveryResponse) String() string {
 func (*CheckRecoveryResponse) ProtoMessage() {}
 
 func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12297,7 +12494,7 @@ func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CheckRecoveryResponse) GetMissing() []string {
@@ -12324,7 +12521,7 @@ type PoolIntegrity struct {
 
 func (x *PoolIntegrity) Reset() {
 	*x = PoolIntegrity{}
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12336,7 +12533,7 @@ func (x *PoolIntegrity) String() string {
 func (*PoolIntegrity) ProtoMessage() {}
 
 func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12349,7 +12546,7 @@ func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
 func (*PoolIntegrity) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *PoolIntegrity) GetPool() string {
@@ -12400,7 +12597,7 @@ type OverdueBackup struct {
 
 func (x *OverdueBackup) Reset() {
 	*x = OverdueBackup{}
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12412,7 +12609,7 @@ func (x *OverdueBackup) String() string {
 func (*OverdueBackup) ProtoMessage() {}
 
 func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12425,7 +12622,7 @@ func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
 func (*OverdueBackup) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
@@ -12454,7 +12651,7 @@ type RemovalCheck struct {
 
 func (x *RemovalCheck) Reset() {
 	*x = RemovalCheck{}
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12466,7 +12663,7 @@ func (x *RemovalCheck) String() string {
 func (*RemovalCheck) ProtoMessage() {}
 
 func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12479,7 +12676,7 @@ func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
 func (*RemovalCheck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *RemovalCheck) GetChallenge() uint64 {
@@ -12508,7 +12705,7 @@ type Pin struct {
 
 func (x *Pin) Reset() {
 	*x = Pin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[94]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12520,7 +12717,7 @@ func (x *Pin) String() string {
 func (*Pin) ProtoMessage() {}
 
 func (x *Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[94]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12533,7 +12730,7 @@ func (x *Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pin.ProtoReflect.Descriptor instead.
 func (*Pin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Pin) GetGuid() uint64 {
@@ -12567,7 +12764,7 @@ type QueuedPromotion struct {
 
 func (x *QueuedPromotion) Reset() {
 	*x = QueuedPromotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[95]
+	mi := &file_tarn_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12579,7 +12776,7 @@ func (x *QueuedPromotion) String() string {
 func (*QueuedPromotion) ProtoMessage() {}
 
 func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[95]
+	mi := &file_tarn_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12592,7 +12789,7 @@ func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
 func (*QueuedPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *QueuedPromotion) GetOpId() string {
@@ -12648,7 +12845,7 @@ type Pledging struct {
 
 func (x *Pledging) Reset() {
 	*x = Pledging{}
-	mi := &file_tarn_v1_types_proto_msgTypes[96]
+	mi := &file_tarn_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12660,7 +12857,7 @@ func (x *Pledging) String() string {
 func (*Pledging) ProtoMessage() {}
 
 func (x *Pledging) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[96]
+	mi := &file_tarn_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12673,7 +12870,7 @@ func (x *Pledging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
 func (*Pledging) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Pledging) GetVersion() string {
@@ -12717,7 +12914,7 @@ type DiskTrouble struct {
 
 func (x *DiskTrouble) Reset() {
 	*x = DiskTrouble{}
-	mi := &file_tarn_v1_types_proto_msgTypes[97]
+	mi := &file_tarn_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12729,7 +12926,7 @@ func (x *DiskTrouble) String() string {
 func (*DiskTrouble) ProtoMessage() {}
 
 func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[97]
+	mi := &file_tarn_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12742,7 +12939,7 @@ func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
 func (*DiskTrouble) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DiskTrouble) GetFault() DiskFault {
@@ -13302,7 +13499,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x91\f\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xf6\f\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -13349,7 +13546,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x14thinned_series_count\x18\xdb\x05 \x01(\x05R\x12thinnedSeriesCount\x12:\n" +
 	"\rsyncoid_skips\x18\xdc\x05 \x03(\v2\x14.tarn.v1.SyncoidSkipR\fsyncoidSkips\x12-\n" +
 	"\x12syncoid_skip_count\x18\xdd\x05 \x01(\x05R\x10syncoidSkipCount\x122\n" +
-	"\x14unmatched_exclusions\x18\xde\x05 \x03(\tR\x13unmatchedExclusionsB\x15\n" +
+	"\x14unmatched_exclusions\x18\xde\x05 \x03(\tR\x13unmatchedExclusions\x12&\n" +
+	"\x0ereserved_bytes\x18\xe4\x05 \x01(\x03R\rreservedBytes\x12;\n" +
+	"\rsnapshot_need\x18\xe5\x05 \x01(\v2\x15.tarn.v1.SnapshotNeedR\fsnapshotNeedB\x15\n" +
 	"\x13_expiring_snapshots\"e\n" +
 	"\x0eSnapshotSeries\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x1d\n" +
@@ -13358,7 +13557,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tsnapshots\x18\x03 \x01(\x05R\tsnapshots\"D\n" +
 	"\vSyncoidSkip\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
-	"\texcept_on\x18\x02 \x03(\tR\bexceptOn\"\xb6\x01\n" +
+	"\texcept_on\x18\x02 \x03(\tR\bexceptOn\">\n" +
+	"\fSnapshotNeed\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x18\n" +
+	"\adataset\x18\x02 \x01(\tR\adataset\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -13534,7 +13736,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"configured\x18\x03 \x01(\tR\n" +
 	"configured\x12\x14\n" +
-	"\x05first\x18\x04 \x01(\tR\x05first\"\xc1\x06\n" +
+	"\x05first\x18\x04 \x01(\tR\x05first\"\xfd\x06\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\tR\x04guid\x12-\n" +
@@ -13554,10 +13756,18 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x16allocated_capacity_gib\x18) \x01(\x01R\x14allocatedCapacityGib\x12\x1b\n" +
 	"\tfull_name\x18* \x01(\tR\bfullName\x12 \n" +
 	"\vformer_name\x18\xe8\x02 \x01(\tR\n" +
-	"formerName\x1a?\n" +
+	"formerName\x12:\n" +
+	"\freservations\x18\xe4\x05 \x01(\v2\x15.tarn.v1.ReservationsR\freservations\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"w\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"a\n" +
+	"\fReservations\x12!\n" +
+	"\funused_bytes\x18\x01 \x01(\x03R\vunusedBytes\x12.\n" +
+	"\alargest\x18\x02 \x03(\v2\x14.tarn.v1.ReservationR\alargest\"l\n" +
+	"\vReservation\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12 \n" +
+	"\vdescendants\x18\x02 \x01(\bR\vdescendants\x12!\n" +
+	"\funused_bytes\x18\x03 \x01(\x03R\vunusedBytes\"w\n" +
 	"\x10AvailabilityZone\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05hosts\x18\x02 \x01(\x05R\x05hosts\x129\n" +
@@ -14197,7 +14407,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -14273,338 +14483,344 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*ManageFinding)(nil),         // 71: tarn.v1.ManageFinding
 	(*SnapshotSeries)(nil),        // 72: tarn.v1.SnapshotSeries
 	(*SyncoidSkip)(nil),           // 73: tarn.v1.SyncoidSkip
-	(*BaseFinding)(nil),           // 74: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 75: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 76: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 77: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 78: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 79: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 80: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 81: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 82: tarn.v1.Host
-	(*SignOfLife)(nil),            // 83: tarn.v1.SignOfLife
-	(*DrainTarget)(nil),           // 84: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 85: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 86: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 87: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 88: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 89: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 90: tarn.v1.UserMessage
-	(*DiscardedRecord)(nil),       // 91: tarn.v1.DiscardedRecord
-	(*DiscardedKeep)(nil),         // 92: tarn.v1.DiscardedKeep
-	(*FieldViolation)(nil),        // 93: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 94: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 95: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 96: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 97: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 98: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 99: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 100: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 101: tarn.v1.AuditLink
-	(*User)(nil),                  // 102: tarn.v1.User
-	(*Lock)(nil),                  // 103: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 104: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 105: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 106: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 107: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 108: tarn.v1.NextStep
-	(*Tree)(nil),                  // 109: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 110: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 111: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 112: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 113: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 114: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 115: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 116: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 117: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 118: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 119: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 120: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 121: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 122: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 123: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 124: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 125: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 126: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 127: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 128: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 129: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 130: tarn.v1.DiskTrouble
-	nil,                           // 131: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 132: tarn.v1.Share.MetadataEntry
-	nil,                           // 133: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 134: tarn.v1.Replica.MetadataEntry
-	nil,                           // 135: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 136: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 137: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 138: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 139: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 140: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 141: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 142: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 143: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 144: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 145: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 146: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 147: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 148: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 149: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 150: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 151: tarn.v1.PlannedMove
+	(*SnapshotNeed)(nil),          // 74: tarn.v1.SnapshotNeed
+	(*BaseFinding)(nil),           // 75: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 76: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 77: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 78: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 79: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 80: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 81: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 82: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 83: tarn.v1.Host
+	(*SignOfLife)(nil),            // 84: tarn.v1.SignOfLife
+	(*DrainTarget)(nil),           // 85: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 86: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 87: tarn.v1.Pool
+	(*Reservations)(nil),          // 88: tarn.v1.Reservations
+	(*Reservation)(nil),           // 89: tarn.v1.Reservation
+	(*AvailabilityZone)(nil),      // 90: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 91: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 92: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 93: tarn.v1.UserMessage
+	(*DiscardedRecord)(nil),       // 94: tarn.v1.DiscardedRecord
+	(*DiscardedKeep)(nil),         // 95: tarn.v1.DiscardedKeep
+	(*FieldViolation)(nil),        // 96: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 97: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 98: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 99: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 100: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 101: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 102: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 103: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 104: tarn.v1.AuditLink
+	(*User)(nil),                  // 105: tarn.v1.User
+	(*Lock)(nil),                  // 106: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 107: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 108: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 109: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 110: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 111: tarn.v1.NextStep
+	(*Tree)(nil),                  // 112: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 113: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 114: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 115: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 116: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 117: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 118: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 119: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 120: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 121: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 122: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 123: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 124: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 125: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 126: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 127: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 128: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 129: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 130: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 131: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 132: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 133: tarn.v1.DiskTrouble
+	nil,                           // 134: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 135: tarn.v1.Share.MetadataEntry
+	nil,                           // 136: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 137: tarn.v1.Replica.MetadataEntry
+	nil,                           // 138: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 139: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 140: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 141: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 142: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 143: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 144: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 145: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 146: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 147: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 148: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 149: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 150: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 151: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 152: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 153: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 154: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	131, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	147, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	147, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	134, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	150, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	150, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	132, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	148, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	147, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	147, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	135, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	151, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	150, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	150, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	45,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	133, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	136, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	53,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
 	53,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	147, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	150, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	75,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	76,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
 	44,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	104, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	107, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	38,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	39,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	36,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	106, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	109, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	147, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	109, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	112, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	150, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	35,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	120, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	149, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	123, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	152, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
 	37,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 29: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	147, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	150, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	41,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	56,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
 	40,  // 33: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
-	147, // 34: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	150, // 34: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	42,  // 35: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	147, // 36: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	150, // 36: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 37: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 38: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 39: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	147, // 40: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	150, // 40: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 41: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 42: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 43: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	51,  // 44: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	52,  // 45: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	147, // 46: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	150, // 46: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	50,  // 47: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	48,  // 48: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	47,  // 49: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	147, // 50: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	150, // 50: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	46,  // 51: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	49,  // 52: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	26,  // 53: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	116, // 54: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	129, // 55: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	147, // 56: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	119, // 54: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	132, // 55: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	150, // 56: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	68,  // 57: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	147, // 58: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	147, // 59: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	147, // 60: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	150, // 58: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	150, // 59: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	150, // 60: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	51,  // 61: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	47,  // 62: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 63: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	147, // 64: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	150, // 64: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 65: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 66: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	23,  // 67: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	147, // 68: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	147, // 69: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	148, // 70: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	147, // 71: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	148, // 72: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	150, // 68: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	150, // 69: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	151, // 70: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	150, // 71: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	151, // 72: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	54,  // 73: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	147, // 74: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	148, // 75: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	147, // 76: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	150, // 74: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	151, // 75: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	150, // 76: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	52,  // 77: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	67,  // 78: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	53,  // 79: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
 	0,   // 80: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 81: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	147, // 82: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	147, // 83: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	147, // 84: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	134, // 85: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	75,  // 86: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	80,  // 87: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	147, // 88: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	150, // 82: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	150, // 83: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	150, // 84: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	137, // 85: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	76,  // 86: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	81,  // 87: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	150, // 88: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	60,  // 89: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	67,  // 90: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	58,  // 91: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	105, // 92: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	147, // 93: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	108, // 92: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	150, // 93: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	57,  // 94: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	114, // 95: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	117, // 95: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	56,  // 96: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	124, // 97: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	126, // 98: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	127, // 99: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	128, // 100: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	115, // 101: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	127, // 97: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	129, // 98: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	130, // 99: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	131, // 100: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	118, // 101: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
 	12,  // 102: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	147, // 103: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	150, // 103: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 104: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 105: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	147, // 106: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	147, // 107: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	148, // 108: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	150, // 106: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	150, // 107: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	151, // 108: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
 	59,  // 109: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	20,  // 110: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	147, // 111: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	150, // 111: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
 	60,  // 112: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	13,  // 113: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
 	41,  // 114: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	112, // 115: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	115, // 115: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
 	31,  // 116: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	148, // 117: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	148, // 118: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	151, // 117: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	151, // 118: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	14,  // 119: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	147, // 120: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	150, // 120: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
 	62,  // 121: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	147, // 122: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	150, // 122: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
 	63,  // 123: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	148, // 124: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	148, // 125: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	147, // 126: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	147, // 127: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	151, // 124: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	151, // 125: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	150, // 126: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	150, // 127: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
 	15,  // 128: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	147, // 129: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	150, // 129: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
 	64,  // 130: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	147, // 131: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	150, // 131: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
 	65,  // 132: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	147, // 133: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	147, // 134: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	150, // 133: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	150, // 134: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
 	68,  // 135: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	16,  // 136: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	147, // 137: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	150, // 137: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
 	67,  // 138: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
 	70,  // 139: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	147, // 140: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	147, // 141: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	147, // 142: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	111, // 143: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	150, // 144: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	150, // 140: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	150, // 141: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	150, // 142: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	114, // 143: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	153, // 144: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
 	72,  // 145: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
 	73,  // 146: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
-	147, // 147: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	147, // 148: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	147, // 149: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 150: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	135, // 151: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	147, // 152: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	147, // 153: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	147, // 154: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 155: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 156: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 157: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	147, // 158: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	147, // 159: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 160: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	136, // 161: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	147, // 162: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	147, // 163: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 164: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	137, // 165: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	147, // 166: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	86,  // 167: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 168: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 169: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 170: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	147, // 171: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	147, // 172: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	138, // 173: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	68,  // 174: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	147, // 175: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 176: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	147, // 177: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	81,  // 178: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	147, // 179: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	85,  // 180: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	84,  // 181: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	151, // 182: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	147, // 183: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	124, // 184: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	83,  // 185: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 186: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	139, // 187: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	147, // 188: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	140, // 189: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	147, // 190: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	147, // 191: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	91,  // 192: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	92,  // 193: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	141, // 194: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	148, // 195: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	148, // 196: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 197: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	148, // 198: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	52,  // 199: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	83,  // 200: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	98,  // 201: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	142, // 202: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	147, // 203: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	147, // 204: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	147, // 205: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	147, // 206: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	148, // 207: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	147, // 208: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 209: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	147, // 210: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	147, // 211: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	147, // 212: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 213: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	107, // 214: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 215: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	147, // 216: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 217: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	52,  // 218: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 219: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 220: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	147, // 221: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	110, // 222: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	143, // 223: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	113, // 224: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	144, // 225: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	110, // 226: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	112, // 227: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	148, // 228: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	147, // 229: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	115, // 230: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	147, // 231: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	109, // 232: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	145, // 233: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 234: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	147, // 235: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	146, // 236: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	122, // 237: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	116, // 238: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	147, // 239: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 240: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	147, // 241: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	147, // 242: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	147, // 243: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	148, // 244: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 245: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	53,  // 246: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	247, // [247:247] is the sub-list for method output_type
-	247, // [247:247] is the sub-list for method input_type
-	247, // [247:247] is the sub-list for extension type_name
-	247, // [247:247] is the sub-list for extension extendee
-	0,   // [0:247] is the sub-list for field type_name
+	74,  // 147: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
+	150, // 148: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	150, // 149: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	150, // 150: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 151: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	138, // 152: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	150, // 153: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	150, // 154: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	150, // 155: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 156: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 157: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 158: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	150, // 159: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	150, // 160: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 161: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	139, // 162: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	150, // 163: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	150, // 164: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 165: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	140, // 166: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	150, // 167: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	87,  // 168: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 169: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 170: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 171: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	150, // 172: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	150, // 173: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	141, // 174: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	68,  // 175: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	150, // 176: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 177: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	150, // 178: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	82,  // 179: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	150, // 180: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	86,  // 181: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	85,  // 182: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	154, // 183: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	150, // 184: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	127, // 185: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	84,  // 186: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 187: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	142, // 188: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	88,  // 189: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	89,  // 190: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	150, // 191: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	143, // 192: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	150, // 193: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	150, // 194: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	94,  // 195: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	95,  // 196: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	144, // 197: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	151, // 198: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	151, // 199: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 200: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	151, // 201: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	52,  // 202: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	84,  // 203: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	101, // 204: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	145, // 205: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	150, // 206: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	150, // 207: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	150, // 208: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	150, // 209: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	151, // 210: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	150, // 211: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 212: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	150, // 213: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	150, // 214: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	150, // 215: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 216: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	110, // 217: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 218: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	150, // 219: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 220: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	52,  // 221: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 222: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 223: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	150, // 224: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	113, // 225: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	146, // 226: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	116, // 227: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	147, // 228: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	113, // 229: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	115, // 230: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	151, // 231: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	150, // 232: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	118, // 233: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	150, // 234: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	112, // 235: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	148, // 236: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 237: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	150, // 238: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	149, // 239: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	125, // 240: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	119, // 241: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	150, // 242: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 243: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	150, // 244: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	150, // 245: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	150, // 246: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	151, // 247: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 248: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	53,  // 249: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	250, // [250:250] is the sub-list for method output_type
+	250, // [250:250] is the sub-list for method input_type
+	250, // [250:250] is the sub-list for extension type_name
+	250, // [250:250] is the sub-list for extension extendee
+	0,   // [0:250] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -14615,14 +14831,14 @@ func file_tarn_v1_types_proto_init() {
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
 	file_tarn_v1_types_proto_msgTypes[38].OneofWrappers = []any{}
-	file_tarn_v1_types_proto_msgTypes[42].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      33,
-			NumMessages:   114,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
