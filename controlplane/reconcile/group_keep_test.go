@@ -92,3 +92,11 @@ func TestRuleForNamesNeedsNewAgentsAndNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestOldAgentGetsNoCopyWithARuleForNames(t *testing.T) {
+	w := groupWorldWith(t, map[string]string{extraspec.KeepKey: "30d:1d,keep:before-"})
+	w.must(replacement("b", nil))
+	if w.run(10 * time.Second); len(w.fsm.View().ReplicasOfShare("s")) != 2 {
+		t.Errorf("the drain has made a copy: %v", w.fsm.View().ReplicasOfShare("s"))
+	}
+}
