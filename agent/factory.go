@@ -135,6 +135,7 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 	c.Exports = leasedExports{f.exports, f.slots, &f.order, f.replicas, f.lease.End, f.clients, c.ShareID, c.ReplicaID}
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
+		c.Repeats = func(snapshot, earlier zfs.GUID) { f.offsite.ReplaceHead(as.GetReplicaId(), snapshot, earlier) }
 	}
 	return c, nil
 }

@@ -125,7 +125,7 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
 		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
 		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true, extraspec.OneInstantKey: true,
-		extraspec.AnonUIDKey: true, extraspec.KeepsNamesCapability: true,
+		extraspec.AnonUIDKey: true, extraspec.KeepsNamesCapability: true, offersFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -154,6 +154,9 @@ const recoveryFeature = "recovery"
 
 // arrivalFeature is the capability to compare datasets with the rows of a recovery.
 const arrivalFeature = "recovery_check"
+
+// offersFeature is the capability to list offered datasets, and to continue from them.
+const offersFeature = "offers"
 
 // proofFeature is the capability to list snapshots for a removal, and to obey its check.
 const proofFeature = "removal_check"

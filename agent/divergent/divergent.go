@@ -2,6 +2,7 @@
 package divergent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,6 +133,10 @@ func (c Copies) Purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 		found := inventory.CopyOf(*d)
 		if found == nil || found.GetShareId() != o.GetShareId() || found.GetReplicaId() != o.GetReplicaId() {
 			return fmt.Errorf("%s: %w", d.Name, ErrNotACopy)
+		}
+		versions, err := c.engine.Versions(ctx, d.Name)
+		if err = cmp.Or(err, inventory.CheckNotTaken(*d, versions)); err != nil {
+			return err
 		}
 		yielded, err := c.yield(ctx, *d, all)
 		if err != nil {

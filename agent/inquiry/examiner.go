@@ -85,6 +85,14 @@ func (e *Examiner) Answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a := &tarnv1.ContainersAnswer{}
 		a.Unbound, err = e.UnboundContainers(ctx, q.Containers.GetReplicaId())
 		out.Answer = &tarnv1.InquiryAnswer_Containers{Containers: a}
+	case *tarnv1.Inquiry_Offers:
+		a := &tarnv1.InquiryAnswer_Offers{}
+		a.Offers, err = e.listOffers(ctx, q.Offers)
+		out.Answer = a
+	case *tarnv1.Inquiry_OfferPlan:
+		a := &tarnv1.InquiryAnswer_OfferPlan{}
+		a.OfferPlan, err = e.planOffers(ctx, q.OfferPlan)
+		out.Answer = a
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)

@@ -67,6 +67,9 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 		FormerDataset: strings.ToValidUTF8(d.Local(naming.MarkFormer), ""),
 		Reason:        tarnv1.DivergentReason(tarnv1.DivergentReason_value["DIVERGENT_REASON_"+strings.ToUpper(d.Local(naming.MarkReason))]),
 	}
+	if c.Pruned = d.Local(naming.MarkReason) == ReasonPruned; c.GetPruned() {
+		c.Reason = tarnv1.DivergentReason_DIVERGENT_REASON_FORKED
+	}
 	if n, err := strconv.ParseUint(d.Local(naming.MarkBase), 10, 64); err == nil {
 		c.BaseGuid = n
 	}
@@ -90,3 +93,6 @@ func IsPoolCopy(d zfs.Dataset) bool {
 	source := properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name
 	return KindOf(d) == place.Inert && source != "" && !strings.Contains(source, "/")
 }
+
+// ReasonPruned is the naming.MarkReason of a copy that has forked because another tool has pruned its source.
+const ReasonPruned = "pruned"

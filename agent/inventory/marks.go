@@ -18,7 +18,7 @@ func UserProperties() []string {
 	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
 		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
 		naming.MarkFormer, naming.MarkQuotas, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment,
-		naming.MarkSource, naming.MarkInert, naming.MarkKey, naming.MarkStays, zfs.PropRecorded}
+		naming.MarkSource, naming.MarkInert, naming.MarkKey, naming.MarkStays, naming.MarkOffered, naming.MarkTaken, zfs.PropRecorded}
 }
 
 // Values of tarn:role.
@@ -37,6 +37,7 @@ const NoOp = "none"
 const (
 	StagingDir   = ".staging"   // parent of datasets that are receiving a full stream
 	DivergentDir = ".divergent" // parent of datasets that were put aside
+	OfferedDir   = ".offered"   // parent of the datasets of `tarn offsite take` that no replica has yet
 	RebasePrefix = "rebase:"    // in tarn:op, followed by the common snapshot's GUID or 0
 )
 

@@ -15,13 +15,24 @@ func Cursor(base zfs.GUID, replica string) string {
 
 // CursorAmong is Cursor for one of a dataset's versions. Another tool may prune its own snapshots at any time. So
 // their cursors end in a colon and the transaction group of the newest replication snapshot, which has to stay.
+// That of a snapshot of syncoid ends in syncSuffix.
 func CursorAmong(versions []zfs.Version, base zfs.Version, replica string) string {
 	const longestFullName = 255 // of ZFS
 	name := Cursor(base.GUID, replica) + ":" + strconv.FormatUint(newestReplication(versions), 10)
+	if IsSync(base) {
+		name = Cursor(base.GUID, replica) + syncSuffix
+	}
 	if IsReplication(base.Name) || len(base.Dataset+"#"+name) > longestFullName {
 		return Cursor(base.GUID, replica)
 	}
 	return name
+}
+
+const syncSuffix = ":sync"
+
+// IsSyncCursor reports whether v is the cursor of a snapshot for which IsSync holds.
+func IsSyncCursor(v zfs.Version) bool {
+	return CursorOwner(v) != "" && strings.HasSuffix(v.Name, syncSuffix)
 }
 
 // newestReplication returns the transaction group of the newest replication snapshot, or 0.
@@ -62,8 +73,10 @@ func CursorOwner(v zfs.Version) string {
 // tarn never destroys its newest replication snapshot. If a cursor has witnessed a later one, another tool has
 // destroyed that, and a snapshot after the cursor may be the received one. The next replication snapshot hides
 // this evidence.
+//
+// When syncoid receives, it destroys tarn's snapshots with -F, and then its own base. So its next snapshot explains both.
 func DoubtfulCursors(versions zfs.History) (cursors []zfs.Version) {
-	newest, newestOwn := uint64(0), newestReplication(versions)
+	newest, newestOwn, newestSync := uint64(0), newestReplication(versions), NewestSync(versions).CreateTXG
 	for _, v := range versions {
 		if v.Kind == zfs.KindSnapshot {
 			newest = max(newest, v.CreateTXG)
@@ -73,7 +86,7 @@ func DoubtfulCursors(versions zfs.History) (cursors []zfs.Version) {
 		if v.CreateTXG <= newestOwn || v.CreateTXG >= newest || CursorOwner(v) == "" || witnessed(v) <= newestOwn {
 			continue
 		}
-		if _, hasSnapshot := versions.Find(v.GUID); !hasSnapshot {
+		if _, hasSnapshot := versions.Find(v.GUID); !hasSnapshot && !(IsSyncCursor(v) && v.CreateTXG < newestSync) {
 			cursors = append(cursors, v)
 		}
 	}

@@ -47,6 +47,14 @@ const (
 	MarkStays = "tarn:stays"
 )
 
+// Marks of a dataset that root on an off-site host has offered.
+const (
+	// MarkOffered is its former name.
+	MarkOffered = "tarn:offered"
+	// MarkTaken is the createtxg of its newest snapshot at that time. tarn destroys none up to that one.
+	MarkTaken = "tarn:taken"
+)
+
 // Marks of backups.
 const (
 	// MarkSource is the agent's base, on a dataset that is backed up. That has no MarkPlace, so nothing that fences,

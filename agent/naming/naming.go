@@ -142,6 +142,21 @@ func IsForeign(name string) bool {
 	return !strings.HasPrefix(name, replicationPrefix) && !strings.HasPrefix(name, "tarn-")
 }
 
+// IsSync reports whether v is a snapshot that syncoid has taken for one run. It destroys that after the next run.
+func IsSync(v zfs.Version) bool {
+	return v.Kind == zfs.KindSnapshot && strings.HasPrefix(v.Name, "syncoid_")
+}
+
+// NewestSync returns the newest version for which IsSync holds, or the zero value.
+func NewestSync(versions []zfs.Version) (newest zfs.Version) {
+	for _, v := range versions {
+		if IsSync(v) && v.CreateTXG >= newest.CreateTXG {
+			newest = v
+		}
+	}
+	return newest
+}
+
 // ToolRuns reports whether v is a foreign snapshot from the last two days, which suggests that another
 // snapshot tool is still active.
 func ToolRuns(v zfs.Version) bool {

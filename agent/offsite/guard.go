@@ -291,6 +291,18 @@ func (h hearing) sample(e *Entry, head zfs.GUID) {
 	}
 }
 
+// ReplaceHead lets an earlier snapshot with the same files stand for a sampled one. Without its sample all would stay.
+func (g *Guard) ReplaceHead(replicaID string, head, earlier zfs.GUID) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	heads := cmp.Or(g.ledger.Replicas[replicaID], &Entry{}).Heads
+	for i := range heads {
+		if heads[i].GUID == head {
+			heads[i].GUID = earlier
+		}
+	}
+}
+
 // Hold returns the limits of a replica's retention. The order in which snapshots arrived decides, so their own
 // times cannot shorten the hold.
 func (g *Guard) Hold(replicaID string) retention.Hold {

@@ -71,6 +71,7 @@ const (
 	doMove            kind = "repeat a rename"
 	doDropPlaceholder kind = "destroy placeholder"
 	doReunite         kind = "take children back"
+	doTakeOffer       kind = "look for an offered copy"
 	doTakeFormerRoot  kind = "take over the former root"
 	doReadKey         kind = "look for a changed key"
 	doCheckSecrets    kind = "look for tarn's own keys"

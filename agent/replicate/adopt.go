@@ -14,7 +14,6 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
-	"tarn/agent/stream"
 	"tarn/zfs"
 )
 
@@ -23,7 +22,6 @@ const comparePatience = 2 * time.Minute
 
 // compareFormer asks the source whether it can send increments on top of the dataset that is to be
 // adopted. It runs before the dataset is changed, because the user adopts a copy to avoid a full send.
-// The stream that the source starts is closed unread.
 func (w *Worker) compareFormer(ctx context.Context) error {
 	versions, err := w.cfg.Engine.Versions(ctx, w.s.f.former.Name)
 	if err != nil {
@@ -34,28 +32,11 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 		w.s.unrelated = true
 		return nil
 	}
-	a := w.s.a
-	asked, cancel := context.WithTimeout(ctx, comparePatience)
-	defer cancel()
-	p, err := w.cfg.Source.Pull(asked, stream.Request{
-		Source: a.GetSource(), Share: a.GetShareId(), Replica: a.GetReplicaId(), Epoch: a.GetEpoch(), Have: have,
-		Confidential: w.cfg.PoolEncrypts,
-	})
+	common, err := w.commonWithSource(ctx, have)
 	if err == nil {
-		p.Close()
+		w.s.compared, w.s.unrelated = w.s.compared || common != 0, common == 0
 	}
-	var d *stream.DivergedError
-	switch {
-	case errors.Is(err, stream.ErrNoCommon):
-		w.s.unrelated = true
-	case err == nil, errors.As(err, &d): // snapshots after the common one are put aside later
-		w.s.compared, w.s.unrelated = true, false
-	case asked.Err() != nil && ctx.Err() == nil:
-		return fmt.Errorf("no answer within %s: %w", comparePatience, stream.ErrUnreachable)
-	default:
-		return err
-	}
-	return nil
+	return err
 }
 
 // recordFormer stores the dataset's name and properties in its marks, and then marks it with this share and

@@ -60,6 +60,8 @@ func (w *Worker) whyAside(ctx context.Context) string {
 		return "revert"
 	case s.mustBeMended():
 		return "damaged"
+	case s.pruned:
+		return inventory.ReasonPruned
 	case s.f.marks.Role != inventory.RoleReplica || s.f.marks.Epoch > 0 && s.writtenEpoch(s.f.marks) == s.f.marks.Epoch-1:
 		return "failover"
 	case strings.HasPrefix(s.f.versions.Newest().Name, naming.DivergentPrefix):
@@ -117,6 +119,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 		w.s.asideDamage = w.s.damage
 	}
 	w.s.diverged, w.s.heldLast, w.s.pathTried, w.s.tail = nil, 0, false, tail{}
+	w.s.baselessSince = time.Time{}
 	w.mu.Lock()
 	w.view.clock.reset()
 	w.mu.Unlock()
@@ -200,7 +203,10 @@ func (w *Worker) withSuccessorProps(ctx context.Context, former zfs.Dataset, clo
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
-	for _, mark := range []string{naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas, naming.MarkStays} {
+	for _, mark := range []string{
+		naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas,
+		naming.MarkStays, naming.MarkTaken,
+	} {
 		if value := former.Local(mark); value != "" {
 			props[mark] = value
 		}

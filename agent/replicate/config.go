@@ -94,6 +94,8 @@ type Config struct {
 	// Pace delays pulls, and Hold limits retention; both optional.
 	Pace Pace
 	Hold func() retention.Hold
+	// Repeats is told of a snapshot that is about to be destroyed, since an earlier one has its files. It may be nil.
+	Repeats func(snapshot, earlier zfs.GUID)
 	// Lent is as in retention.Config.
 	Lent func() []zfs.GUID
 	// Hooks are optional.

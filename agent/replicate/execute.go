@@ -141,6 +141,8 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 		return nil
 	case doAdoptDataset:
 		return w.adoptDataset(ctx)
+	case doTakeOffer:
+		return w.takeOffer(ctx)
 	case doTakeFormerRoot:
 		return w.takeFormerRoot(ctx)
 	case doLeaveLegacy:

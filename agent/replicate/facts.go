@@ -16,6 +16,7 @@ type facts struct {
 	astray   bool         // ds is in place and mounted, but not at its mountpoint, as after zfs rename -u
 	marks    inventory.Marks
 	earlier  uint64            // see naming.MarkEarlier
+	taken    uint64            // see naming.MarkTaken
 	received retention.Periods // in which ds followed another replica
 	versions zfs.History       // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset

@@ -156,7 +156,8 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 	}
 	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) || d.Quota != ds.Quota || d.RefQuota != ds.RefQuota ||
 		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks ||
-		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot || d.RefReservation != ds.RefReservation
+		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot || d.RefReservation != ds.RefReservation ||
+		inventory.TakenUpTo(d) != w.s.f.taken
 }
 
 // prune updates the holds and destroys the snapshots that retention does not keep.

@@ -29,6 +29,7 @@ func (w *Worker) handlePull(r pullResult) {
 	delete(w.failures, doPullStaging)
 	w.s.confirmed, w.s.flags, w.s.otherFlags, w.s.lighter = true, r.step.Flags, "", ""
 	w.s.tail.shared, w.s.tail.newest, w.s.aheadSince = r.step.To, 0, time.Time{}
+	w.s.forkStays, w.s.pruned, w.s.baselessSince = false, false, time.Time{}
 	if r.staging {
 		w.stale = true
 	} else {

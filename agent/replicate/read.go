@@ -50,6 +50,7 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		f.astray = w.s.inPlace() && !f.ds.Mounted && len(zfs.MountedAt(f.ds.Name)) > 0
 		f.marks, f.received = inventory.MarksOf(*f.ds), retention.ParsePeriods(f.ds.Local(naming.MarkReceived))
 		f.earlier, _ = strconv.ParseUint(f.ds.Local(naming.MarkEarlier), 10, 64) // 0 without the mark
+		f.taken = inventory.TakenUpTo(*f.ds)
 		w.size.since, w.size.at = 0, time.Now()
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil && (w.s.marked(f.marks) || !errors.Is(err, zfs.ErrNotExist)) {
 			return f, err

@@ -33,7 +33,7 @@ func (w *Worker) retire(ctx context.Context) error {
 			continue
 		}
 		base := w.s.a.GetMirror() == nil && (v.GUID == newest || w.s.mayBePeersHead(v)) || v.UserRefs > 0 || protected[v.GUID]
-		errs = append(errs, w.retireOne(ctx, v, r.GetSnapshotId(), base))
+		errs = append(errs, w.retireOne(ctx, v, r.GetSnapshotId(), base || w.s.isTaken(v)))
 	}
 	return errors.Join(errs...)
 }
@@ -67,10 +67,14 @@ func (w *Worker) releaseSnapshot(ctx context.Context, v zfs.Version, x *tarnv1.W
 }
 
 // dropSnapshots removes all snapshots of a dataset that is to be destroyed.
-func (w *Worker) dropSnapshots(ctx context.Context, dataset string) error {
+func (w *Worker) dropSnapshots(ctx context.Context, d zfs.Dataset) error {
+	dataset := d.Name
 	versions, err := w.cfg.Engine.Versions(ctx, dataset)
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
+	}
+	if err := inventory.CheckNotTaken(d, versions); err != nil {
+		return err
 	}
 	cloned := false
 	for _, v := range versions {
@@ -147,7 +151,7 @@ func (w *Worker) yieldTo(ctx context.Context, clone zfs.Dataset, dataset string)
 }
 
 func (w *Worker) dropStaging(ctx context.Context) error {
-	if err := w.dropSnapshots(ctx, w.l.staging()); err != nil {
+	if err := w.dropSnapshots(ctx, *w.s.f.staging); err != nil {
 		return err
 	}
 	return w.cfg.Engine.Destroy(ctx, w.l.staging())

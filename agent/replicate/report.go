@@ -27,7 +27,7 @@ func (w *Worker) report() {
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
 	w.noteLagHead()
 	w.view.mayLeaveSite, w.view.closed = w.s.source.mayLeaveSite, w.s.closed()
-	w.view.earlier, w.view.quota = w.s.f.earlier, w.s.f.ds != nil && w.s.f.ds.Quota > 0
+	w.view.earlier, w.view.taken, w.view.quota = w.s.f.earlier, w.s.f.taken, w.s.f.ds != nil && w.s.f.ds.Quota > 0
 	if w.s.a.GetListStates() {
 		w.mu.Unlock() // retention reads the view
 		r.SnapshotList = w.snapshotList()
@@ -259,6 +259,9 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	}
 	if !w.s.aheadSince.IsZero() {
 		return w.rollbackReport()
+	}
+	if !w.s.baselessSince.IsZero() {
+		return w.baselessReport()
 	}
 	if len(w.s.differing()) > 0 {
 		return w.propertiesReport()

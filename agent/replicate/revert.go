@@ -94,7 +94,7 @@ func rejoinRules(s *state) []rule {
 		must(s.following() && s.unexamined(), do(doExamineTail)),
 		must(s.tokenUnusable(), do(doAbort)),
 		must(rebasing, do(doPutAside)),
-		must(forked == s.diverged && s.forkMayBeEmpty(), do(doDropEmptyFork)),
+		must(forked == s.diverged && s.forkMayBeEmpty(s.diverged), do(doDropEmptyFork)),
 		must(forked != nil, s.rebaseTo(forked)),
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -27,6 +28,9 @@ func (s *state) rolledBack(common zfs.GUID, last stream.LastWrite) bool {
 		return naming.IsForeign(v.Name) || strings.HasPrefix(v.Name, naming.DivergentPrefix)
 	})
 	if len(lost) == 0 || last.GUID == 0 || !s.following() || !s.followedOwner(lost) {
+		return false
+	}
+	if _, found := lost.Find(last.GUID); found && last.Pruned { // the source remembers a snapshot whose files it still has
 		return false
 	}
 	_, here := s.f.versions.Find(last.GUID)
@@ -54,7 +58,7 @@ func (s *state) followedOwner(lost zfs.History) bool {
 }
 
 // forked handles the source's answer that it lacks this secondary's newest snapshot. The cause is
-// another tool's tail, a rollback of the source, or real divergence.
+// another tool's tail or pruning, a rollback of the source, or real divergence.
 func (w *Worker) forked(common zfs.GUID, answer error) {
 	var last stream.LastWrite
 	if fork, ok := errors.AsType[*stream.ForkError](answer); ok {
@@ -63,14 +67,33 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 		seen, _ := w.feed.follow.Seen()
 		last = stream.LastWrite{GUID: seen.GUID, Created: seen.Created}
 	}
+	w.s.pruned = last.Pruned && w.s.f.marks.Role == inventory.RoleReplica && w.s.isAsSent(w.s.f.versions.After(common))
 	switch {
 	case w.s.unexamined(): // the tail is examined first, and then the pull is repeated
 	case w.s.onlyTailAfter(common):
 		w.s.tail.above = common
-	case w.s.rolledBack(common, last):
-		w.s.aheadSince, w.s.wantPull = cmp.Or(w.s.aheadSince, time.Now()), w.s.news != w.s.asked
+	case w.s.rolledBack(common, last) && !w.s.forkMayBeEmpty(&common):
+		w.s.aheadSince, w.s.baselessSince, w.s.wantPull = cmp.Or(w.s.aheadSince, time.Now()), time.Time{}, w.s.news != w.s.asked
+	case w.s.pruned && common == 0: // a full stream after each run of that tool would fill the pool
+		w.s.aheadSince, w.s.baselessSince, w.s.wantPull = time.Time{}, cmp.Or(w.s.baselessSince, time.Now()), false
 	default:
-		w.s.diverged, w.s.aheadSince = &common, time.Time{}
+		w.s.diverged, w.s.aheadSince, w.s.baselessSince = &common, time.Time{}, time.Time{}
+	}
+}
+
+// isAsSent reports whether the snapshots that the source lacks came from it, so that no failover or change explains them.
+func (s *state) isAsSent(lost zfs.History) bool {
+	sealed := func(v zfs.Version) bool { return strings.HasPrefix(v.Name, naming.DivergentPrefix) }
+	return s.followedOwner(lost) && !slices.ContainsFunc(lost, sealed)
+}
+
+// baselessReport returns the error report for a secondary whose last base another tool has destroyed.
+func (w *Worker) baselessReport() *tarnv1.ReplicaError {
+	return &tarnv1.ReplicaError{
+		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NO_COMMON_SNAPSHOT, Since: timestamppb.New(w.s.baselessSince), Retrying: true, NeedsFullStream: true,
+		Message: fmt.Sprintf("another program has destroyed tarn's snapshots of the active replica, and this copy has none in common with it. "+
+			"Stop that as `tarn runbook pruned snapshots` says. Then `tarn replica mend %s` sends the copy anew, and keeps its history",
+			cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID)),
 	}
 }
 

@@ -111,6 +111,9 @@ type episode struct {
 	asked zfs.GUID
 	// aheadSince is when the source was found rolled back; zero if it is not.
 	aheadSince time.Time
+	// pruned means that another tool's pruning explains the last fork. baselessSince is when it was found to have left no base.
+	pruned        bool
+	baselessSince time.Time
 	// uncopied counts the active replica's user properties that exceed the limit for replication.
 	uncopied int
 	// bareStream means that a full receive with the share's properties failed, so the next one sets
@@ -137,6 +140,8 @@ type episode struct {
 	// These fields describe the dataset to adopt. compared means that it has a common snapshot with
 	// the source, and unrelated that it has none. formerFree means that its unmount has succeeded.
 	compared, unrelated, formerFree bool
+	// noOffer means that no offered dataset has one.
+	noOffer bool
 	// orphanBelow means that the deletion has found a member below the dataset that stays.
 	orphanBelow bool
 	// pathTried means that the former mountpoint has been set, or was rejected.

@@ -74,7 +74,7 @@ func (w *Worker) dropOwnSnapshots(ctx context.Context) error {
 	if err := w.awaitDeletionsBelow(ctx); err != nil || w.s.orphanBelow {
 		return err
 	}
-	return w.dropSnapshots(ctx, w.l.dataset())
+	return w.dropSnapshots(ctx, *w.s.f.ds)
 }
 
 // awaitDeletionsBelow returns home.ErrWaits while members below the dataset are assigned, and notes those that have stayed.

@@ -25,6 +25,7 @@ type view struct {
 	pull         *stream.Pull
 	received     retention.Periods
 	earlier      uint64 // see naming.MarkEarlier
+	taken        uint64 // see naming.MarkTaken
 	quota        bool   // the dataset has one
 	lastState    zfs.GUID
 	listable     *zfs.History // see Worker.listable

@@ -139,7 +139,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Inventory: w.cfg.Inventory,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
-		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Lent: w.indispensable, Clocks: w.cfg.Clocks, Earlier: w.earlier,
+		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Lent: w.indispensable, Clocks: w.cfg.Clocks, Earlier: w.earlier, Taken: w.taken,
 	})
 }
 
@@ -155,6 +155,13 @@ func (w *Worker) earlier() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.view.earlier
+}
+
+// taken returns facts.taken as of the last report.
+func (w *Worker) taken() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.view.taken
 }
 
 // Dataset returns the name of the replica's dataset, which may not exist.

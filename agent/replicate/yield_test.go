@@ -7,6 +7,7 @@ import (
 
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 	"tarn/zfs/memzfs"
 )
 
@@ -30,7 +31,7 @@ func TestYieldedSnapshotsAreNoUsers(t *testing.T) {
 	}
 	err := died
 	for lives := 0; errors.Is(err, died); lives++ {
-		if err = w.dropSnapshots(t.Context(), ds); lives > 10 {
+		if err = w.dropSnapshots(t.Context(), zfs.Dataset{Name: ds}); lives > 10 {
 			t.Fatal("it does not end")
 		}
 	}

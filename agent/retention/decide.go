@@ -149,7 +149,8 @@ func (in input) decide() (v verdict) {
 // recents returns the newest snapshot, regardless of its owner, and the next newest snapshots that
 // retention manages, in.recent in total. Other snapshots in between do not count, because replicas
 // need time to find a base among the managed ones. An owner with peers also keeps its newest replication
-// snapshot, without which naming.DoubtfulCursors would distrust their bookmarks.
+// snapshot, without which naming.DoubtfulCursors would distrust their bookmarks. A copy keeps the newest snapshot of
+// syncoid, to which that tool may take the source back.
 func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
 	out, lacksOwn := map[zfs.GUID]bool{}, !in.following && len(in.peers) > 0
 	for i, s := range slices.Backward(snaps) {
@@ -158,6 +159,9 @@ func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
 			out[s.GUID] = true
 		}
 		lacksOwn = lacksOwn && !newestOwn
+	}
+	if sync := naming.NewestSync(snaps); in.following && sync.GUID != 0 {
+		out[sync.GUID] = true
 	}
 	return out
 }

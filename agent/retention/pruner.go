@@ -71,6 +71,8 @@ type Config struct {
 	// Earlier returns the last transaction group before the dataset's adoption, or 0. It is called from any
 	// goroutine. Optional.
 	Earlier func() uint64
+	// Taken is like Earlier, for snapshots that stay whatever the assignment says.
+	Taken func() uint64
 	// Clocks is shared by the host's replicas. Optional.
 	Clocks *Clocks
 	// Evict ends clients' use of the named snapshots, so that they can be destroyed. Optional.
@@ -267,6 +269,9 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 	}
 	if p.cfg.Earlier != nil && (a.GetKeepsEarlier() || now.Before(a.GetKeepsEarlierUntil().AsTime())) {
 		in.earlier = p.cfg.Earlier()
+	}
+	if p.cfg.Taken != nil {
+		in.earlier = max(in.earlier, p.cfg.Taken())
 	}
 	if p.cfg.Lent != nil {
 		for _, guid := range p.cfg.Lent() {

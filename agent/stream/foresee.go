@@ -17,7 +17,7 @@ func Foresee(ctx context.Context, e Engine, dataset string, have []zfs.GUID) (*t
 	if err != nil {
 		return nil, fmt.Errorf("list versions: %w", err)
 	}
-	base, relation := zfs.IncrementalBase(versions, asVersions(have[:min(len(have), maxHave)]))
+	base, relation := zfs.IncrementalBase(versions, asVersions(have[:min(len(have), MaxHave)]))
 	out := &tarnv1.BaseFinding{Kind: findingKind(base, relation)}
 	if base.GUID == 0 {
 		return out, nil

@@ -30,17 +30,27 @@ func (s *Server) recordStep(g Grant, req pullBody, p plan) {
 
 // pin preserves a snapshot as an incremental base, although another tool or retention may destroy it.
 // It prefers a bookmark, which does not interfere with either, to a hold. If pin fails, the receiver
-// may later have to set that snapshot aside.
-func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version, versions []zfs.Version) {
+// may later have to set that snapshot aside. It reports whether it had to use a hold.
+func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version, versions []zfs.Version) (held bool) {
 	if hasCursor(versions, v, receiver) {
-		return
+		return false
 	}
 	err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+naming.CursorAmong(versions, v, receiver))
-	if errors.Is(err, zfs.ErrUnsupported) {
+	if held = errors.Is(err, zfs.ErrUnsupported); held {
 		err = s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, v.FullName())
 	}
 	if err != nil && !errors.Is(err, zfs.ErrExists) {
 		s.cfg.Logger.Warn("a snapshot that a copy may need as its base has no bookmark and no hold", "snapshot", v.FullName(), "err", err)
+	}
+	return held
+}
+
+// releasePassed releases a receiver's holds on other tools' snapshots before its base, so that those tools can prune them.
+func (s *Server) releasePassed(ctx context.Context, receiver string, base zfs.Version, versions []zfs.Version) {
+	for _, v := range versions {
+		if v.Kind == zfs.KindSnapshot && v.UserRefs > 0 && naming.IsForeign(v.Name) && v.CreateTXG < base.CreateTXG {
+			_ = s.cfg.Engine.Release(ctx, naming.HoldStep+receiver, v.FullName()) // Settle tries again
+		}
 	}
 }
 
@@ -95,12 +105,13 @@ func (s *Server) settle(ctx context.Context, receiver string, at position, versi
 	tag := naming.HoldStep + receiver
 	var hold, release, cursors []string
 	base, _ := find(versions, at.base, true)
+	fallback := lastSyncCursor(versions, receiver, base)
 	for _, v := range versions {
 		switch {
 		case v.Kind == zfs.KindBookmark:
 			mine := naming.CursorOwner(v) == receiver
 			// Remove the bookmark only if the receiver has acknowledged a newer snapshot.
-			if mine && v.GUID != at.base && v.CreateTXG < base.CreateTXG {
+			if mine && v.GUID != at.base && v.CreateTXG < base.CreateTXG && v.GUID != fallback {
 				cursors = append(cursors, v.FullName())
 			}
 		case v.GUID == at.base || v.GUID == at.to:
@@ -131,6 +142,18 @@ func (s *Server) settle(ctx context.Context, receiver string, at position, versi
 		}
 	}
 	return nil
+}
+
+// lastSyncCursor returns the newest snapshot of syncoid up to base of which a receiver has a cursor, or 0. If syncoid
+// receives into the dataset, its next run takes it back to that snapshot.
+func lastSyncCursor(versions []zfs.Version, receiver string, base zfs.Version) zfs.GUID {
+	var last zfs.Version
+	for _, v := range versions {
+		if naming.IsSyncCursor(v) && naming.CursorOwner(v) == receiver && v.CreateTXG <= base.CreateTXG && v.CreateTXG >= last.CreateTXG {
+			last = v
+		}
+	}
+	return last.GUID
 }
 
 // markInstead gives v a bookmark in place of a hold, if the step asks for that and the pool has bookmarks.

@@ -22,6 +22,8 @@ type LastWrite struct {
 	// Shared is true if this snapshot is no newer than the newest one that source and receiver have in
 	// common.
 	Shared bool `json:"shared"`
+	// Pruned is true if another tool takes snapshots of the source, and none of tarn's that the receiver has is left.
+	Pruned bool `json:"pruned,omitempty"`
 }
 
 // ForkError wraps a DivergedError or ErrNoCommon and adds the source's last write. Released builds do
@@ -56,7 +58,7 @@ type writeSearch struct {
 
 // addLastWrite adds the last-write header to a response that reports forked histories. It returns
 // forked, or the error of the search, because the receiver must not decide without the last write.
-func (s *Server) addLastWrite(ctx context.Context, answer http.Header, g Grant, receiver string, forked error) error {
+func (s *Server) addLastWrite(ctx context.Context, answer http.Header, g Grant, req pullBody, forked error) error {
 	versions, err := s.list(ctx, g)
 	if err != nil {
 		return err
@@ -70,24 +72,30 @@ func (s *Server) addLastWrite(ctx context.Context, answer http.Header, g Grant, 
 		return fmt.Errorf("look for the last write: %w", err)
 	}
 	held := before.held
-	if found.GUID != held && found.GUID != snaps.Newest().GUID {
+	isOthers := g.NoHolds && naming.IsForeign(found.Name) // its tool has to be able to prune it
+	if found.GUID != held && found.GUID != snaps.Newest().GUID && !isOthers {
 		held = found.GUID
 		// Hold the snapshot: if it were destroyed, its changes would be attributed to a later one
 		// after a restart. The receiver's next step releases the hold.
-		if err := s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, found.FullName()); err != nil {
+		if err := s.cfg.Engine.Hold(ctx, naming.HoldStep+req.Replica, found.FullName()); err != nil {
 			s.cfg.Logger.Warn("the snapshot with the last write is not held", "snapshot", found.FullName(), "err", err)
 		}
 	}
 	s.mu.Lock()
 	s.writes[g.Dataset] = writeSearch{snaps.Newest().GUID, found, held}
 	s.mu.Unlock()
-	last := LastWrite{GUID: found.GUID, Created: found.Creation}
+	last := LastWrite{GUID: found.GUID, Created: found.Creation, Pruned: isPruned(snaps, req.Have)}
 	if diverged, ok := errors.AsType[*DivergedError](forked); ok {
 		common, _ := find(versions, diverged.Common, true)
 		last.Shared = found.CreateTXG <= common.CreateTXG
 	}
 	answer.Set(headerLastWrite, string(encode(last)))
 	return forked
+}
+
+func isPruned(snaps zfs.History, have []zfs.GUID) bool {
+	isCommon := func(v zfs.Version) bool { return naming.IsReplication(v.Name) && slices.Contains(have, v.GUID) }
+	return slices.ContainsFunc(snaps, naming.ToolRuns) && !slices.ContainsFunc(snaps, isCommon)
 }
 
 func (s *Server) lastWrite(ctx context.Context, snaps []zfs.Version, before writeSearch) (zfs.Version, error) {

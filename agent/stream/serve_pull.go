@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -40,7 +41,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	}
 	p, src, err := s.prepare(r.Context(), g, req)
 	if errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) {
-		err = s.addLastWrite(r.Context(), w.Header(), g, req.Replica, err)
+		err = s.addLastWrite(r.Context(), w.Header(), g, req, err)
 	}
 	if err != nil {
 		s.fail(w, err)
@@ -115,8 +116,8 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 	if err != nil {
 		return p, nil, err
 	}
-	if naming.IsForeign(p.to.Name) && req.Want == 0 {
-		s.pin(ctx, req.Replica, p.to, versions)
+	if naming.IsForeign(p.to.Name) && req.Want == 0 && s.pin(ctx, req.Replica, p.to, versions) {
+		s.releasePassed(ctx, req.Replica, p.base, versions)
 	}
 	p.step.Flags = flags.String()
 	sr := sendRequest(g, req.Token, p, flags)
@@ -161,9 +162,13 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 	if versions = upTo(versions, g.Until, req.Have); g.LastOnly {
 		versions = lastOnly(versions, req.Have)
 	}
-	var past map[zfs.GUID]bool
+	past := map[zfs.GUID]bool{}
 	if g.Past != nil && req.Want == 0 {
-		past = g.Past(req.Replica, req.Have, versions)
+		maps.Copy(past, g.Past(req.Replica, req.Have, versions))
+	}
+	// If syncoid receives into the dataset, only its newest snapshot outlasts its next run as a base.
+	if sync := naming.NewestSync(versions); naming.ToolRuns(sync) || sync.GUID != 0 && len(req.Have) > 0 {
+		past[sync.GUID] = true
 	}
 	var skipped *Skipped
 	if req.unfit.GUID != 0 && len(past) > 0 {

@@ -11,9 +11,11 @@ import (
 	"tarn/zfs"
 )
 
+// MaxHave limits the GUIDs in one request.
+const MaxHave = 4096
+
 // Limits on the messages and polls that one side accepts from the other.
 const (
-	maxHave        = 4096             // GUIDs in one request
 	maxTokenBytes  = 64 << 10         // a resume token
 	maxRequestBody = 256 << 10        // bytes of a request
 	maxHeadsBody   = 16 << 20         // bytes of an answer to a poll
@@ -109,8 +111,8 @@ func decodePull(r io.Reader) (pullBody, error) {
 	if err := decodeStrict(r, maxRequestBody, &p); err != nil {
 		return p, err
 	}
-	if len(p.Have) > maxHave {
-		return p, fmt.Errorf("%d GUIDs, at most %d: %w", len(p.Have), maxHave, zfs.ErrInvalid)
+	if len(p.Have) > MaxHave {
+		return p, fmt.Errorf("%d GUIDs, at most %d: %w", len(p.Have), MaxHave, zfs.ErrInvalid)
 	}
 	if len(p.Token) > maxTokenBytes {
 		return p, fmt.Errorf("token of %d bytes: %w", len(p.Token), zfs.ErrInvalid)

@@ -44,7 +44,7 @@ func TestDecodersRefuse(t *testing.T) {
 		"two messages":   pull(good + good),
 		"hostile id":     pull(`{"share":"s","source":"a","replica":"../b"}`),
 		"no id":          pull(`{"share":"s","source":"a"}`),
-		"too many GUIDs": pull(`{"share":"s","source":"a","replica":"b","have":[` + strings.TrimSuffix(strings.Repeat("1,", maxHave+1), ",") + `]}`),
+		"too many GUIDs": pull(`{"share":"s","source":"a","replica":"b","have":[` + strings.TrimSuffix(strings.Repeat("1,", MaxHave+1), ",") + `]}`),
 		"too long":       pull(strings.Repeat(" ", maxRequestBody+1)),
 		"no target":      step(`{"kind":"full","to":0,"to_name":"x","age_ns":-1}`),
 		"hostile name":   step(`{"kind":"full","to":1,"to_name":"a@b","age_ns":-1}`),

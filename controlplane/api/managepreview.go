@@ -41,6 +41,9 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	if host, _ := hostByRef(v, hostpool.Host(out.GetHost())); found != nil && found.GetObstacle() == "" && req.GetOffsite() {
 		found.Obstacle = s.secretsIn(ctx, v, host.GetId(), m.GetDataset(), m.GetTree())
 	}
+	if found != nil && found.GetObstacle() == "" && req.GetOffersHost() != "" {
+		out.Offers = offerPlanner{s.core, v, req.GetMaxWait()}.planForDataset(ctx, req, share, out)
+	}
 	if found != nil && req.GetOwnPaths() && found.GetPath() == found.GetMountpoint() {
 		found.Path = ""
 	}
@@ -90,6 +93,9 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 		return nil, err
 	}
 	if req.GetFromDataset() == "" {
+		if host, _ := hostByRef(v, hostpool.Host(req.GetOnlyHost())); host.GetOffsite() {
+			return s.previewOffers(ctx, v, req)
+		}
 		if req, err = s.atDefaultPlace(v, gate.From(ctx), req); err != nil {
 			return nil, err
 		}

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -26,18 +27,26 @@ type replicas struct{ *core }
 // CreateReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest) (*tarnv1.Replica, error) {
 	req.Id = idOr(cmp.Or(req.GetId(), s.orphanFor(req)))
+	made, err := s.createReplica(ctx, req, false)
+	if _, unplaced := errors.AsType[*schedule.Failure](err); unplaced && s.continuesOffer(ctx, req) {
+		made, err = s.createReplica(ctx, req, true)
+	}
+	return s.respond(gate.From(ctx), made, err)
+}
+
+// createReplica places a replica, and proposes it. hasData means that its pool needs no room for it.
+func (s *replicas) createReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest, hasData bool) (*tarnv1.Replica, error) {
 	who := gate.From(ctx)
-	made, err := record[*tarnv1.Replica](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
+	return record[*tarnv1.Replica](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Replica(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			return nil, nil, repeatedCreate("replica", old, raftfsm.SameReplica(old, requestedReplica(req)))
 		}
 		cmd, place, err := planReplica(v, who, req)
 		if err == nil {
-			err = s.checkOffsiteBackup(ctx, v, req)
+			place.InPlace, err = place.InPlace || hasData, s.checkOffsiteBackup(ctx, v, req)
 		}
 		return cmd, place, err
 	}))
-	return s.respond(who, made, err)
 }
 
 // requestedReplica returns the new replica that req describes, not yet placed.

@@ -121,6 +121,8 @@ type tally struct {
 	// divergent is the newest of the divergent copies so far that need a person, and divergents their number.
 	divergent  *tarnv1.DivergentCopy
 	divergents int
+	// pruned are the recent ones that another tool's pruning has caused.
+	pruned []*tarnv1.DivergentCopy
 	// routine has the bytes of the others, by pool, and routineCopies their number.
 	routine       map[hostPool]int64
 	routineCopies int

@@ -215,6 +215,7 @@ func (t *tally) checkLeftovers() {
 			"hosts have %s: the cluster no longer knows these replicas. Run `tarn host orphans list`, and adopt or purge each.", display.Plural(int(n), "orphaned dataset"))
 	}
 	t.checkDivergent()
+	t.checkPruned()
 	t.checkRoutineCopies()
 	for _, h := range t.Refused {
 		t.out.HostsRefused++
@@ -226,9 +227,13 @@ func (t *tally) checkLeftovers() {
 	}
 }
 
-// noteDivergent remembers the newest divergent copy that needs a person. Those of a backup, and mended ones, are only history.
+// noteDivergent remembers the newest divergent copy that needs a person. Those of a backup, and mended and pruned ones, are
+// only history.
 func (t *tally) noteDivergent(hostID string, c *tarnv1.DivergentCopy) {
-	if pool, _, _ := strings.Cut(c.GetDataset(), "/"); c.GetBackup() || c.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_DAMAGED {
+	if c.GetPruned() && t.now.Sub(c.GetCreatedAt().AsTime()) < prunedFor {
+		t.pruned = append(t.pruned, c)
+	}
+	if pool, _, _ := strings.Cut(c.GetDataset(), "/"); c.GetBackup() || c.GetPruned() || c.GetReason() == tarnv1.DivergentReason_DIVERGENT_REASON_DAMAGED {
 		t.routine[hostPool{hostID, pool}] += c.GetUsedBytes()
 		t.routineCopies++
 		return
@@ -266,7 +271,7 @@ func routineFact(n int) string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" The list has %d more, of backups or mended copies; those are only history.", n)
+	return fmt.Sprintf(" The list has %d more, of backups, mends or pruning; those are only history.", n)
 }
 
 // clockEffect returns the consequence of a host's clock, which differs from the leader's by off.

@@ -55,6 +55,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_SPACE_SHORT, critical, AnyAlert, "Full pool"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, critical, "TarnCertificateEnds", "TarnCertificateEnds"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED, warning, AnyAlert, "Discarded decisions"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOTS_PRUNED, warning, AnyAlert, "Pruned snapshots"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, warning, "TarnWritesLost", "TarnWritesLost"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FILES_OUTVOTED, warning, "TarnFilesOutvoted", "TarnFilesOutvoted"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD, warning, AnyAlert, "Held order"},

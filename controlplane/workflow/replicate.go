@@ -33,6 +33,8 @@ type replication struct {
 	from, to *tarnv1.Host
 	// pool is the copy's pool; empty for any.
 	pool string
+	// continuesOffer means that an off-site host has the data already.
+	continuesOffer bool
 	// inPlace means that the dataset keeps its name, and path is then its mountpoint.
 	inPlace bool
 	path    string
@@ -54,7 +56,8 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	}
 	if r.to.GetOffsite() {
 		if req.GetInto()+r.copyDataset() != "" {
-			return nil, refused(cause.Unsupported, "off-site host %s names its datasets itself, and takes over none that exist", r.to.GetName()).next("leave --into and --copy out")
+			return nil, refused(cause.Unsupported, "off-site host %s names its datasets itself", r.to.GetName()).
+				next("leave --into and --copy out; root there can offer an existing copy with `tarn offsite take -r DATASET`")
 		}
 		r.req.Copy = NoCopy
 	}

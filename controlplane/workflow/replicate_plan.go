@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -90,7 +91,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	r.specs = r.ownSpecs(t.GetExtraSpecs())
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
 	if r.to.GetOffsite() {
-		ask.KeepCopy = cmp.Or(ask.KeepCopy, extraspec.OffsiteKeep)
+		ask.KeepCopy, ask.OffersHost = cmp.Or(ask.KeepCopy, extraspec.OffsiteKeep), r.target()
 	}
 	if ask.Offsite = r.req.GetBackup() && r.to.GetOffsite(); r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())
@@ -141,6 +142,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	r.req.Copy = cmp.Or(r.req.GetCopy(), plan.GetPreview().GetCopy().GetDataset(), NoCopy)
 	plan.PoolKey, plan.UnencryptedBelow = extraspec.PoolEncryption(t.GetExtraSpecs()), plan.GetPreview().GetCopy().GetUnencryptedBelow()
+	r.noteOffers(plan.GetPreview().GetOffers())
 	if err := r.choosePool(found, plan.GetPoolKey()); err != nil {
 		return nil, err
 	}
@@ -152,6 +154,14 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	r.planSpace(plan)
 	return plan, r.planAccess(plan, t.GetExtraSpecs()) // last, so that no export is ended for a request that fails anyway
+}
+
+// noteOffers chooses the pool of the offers from which an off-site copy continues.
+func (r *replication) noteOffers(plan *tarnv1.OfferPlan) {
+	if offers := slices.Sorted(maps.Values(plan.GetContinued())); len(offers) > 0 {
+		pool, _, _ := strings.Cut(offers[0], "/")
+		r.pool, r.continuesOffer = cmp.Or(r.pool, pool), true
+	}
 }
 
 // findInto makes the dataset that --into names the existing copy, if it has snapshots. Errors are left to the plan.

@@ -54,7 +54,7 @@ func (r *replication) copyPool() *tarnv1.Pool {
 // checkRoom refuses a new copy that the scheduler would not place on the chosen pool.
 func (r *replication) checkRoom(found *tarnv1.ManageFinding) error {
 	p := r.copyPool()
-	if r.copyDataset() != "" || hasRoom(p, found) {
+	if r.copyDataset() != "" || r.continuesOffer || hasRoom(p, found) {
 		return nil
 	}
 	next := "make room there, or name another pool of `tarn pool list`"

@@ -13,6 +13,8 @@ var expectations = []event{
 	{"expect-server", 0, nil, (*world).expectServer},
 	{"expect-members", 0, nil, (*world).expectMembers},
 	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
+	{"expect-offers-taken", 0, nil, (*world).expectOffersTaken},
+	{"expect-problem", 0, nil, (*world).expectProblem},
 }
 
 // idleWithRPO takes a tree and its RPO. The writes end, since the laws know only one RPO.

@@ -121,7 +121,7 @@ func newDataset(m *machine, image memzfs.Image) *dataset {
 func (o *oracle) stateOf(d *dataset, snap memzfs.SnapshotImage) *state {
 	if o.history.states[snap.GUID] == nil {
 		s := &state{guid: snap.GUID, version: o.versionOf(snap.Content), creation: snap.Creation, name: snap.Name}
-		if s.foreign = strings.HasPrefix(snap.Name, toolPrefix); s.foreign && d.active {
+		if s.foreign = isToolSnapshot(snap.Name); s.foreign && d.active {
 			s.madeOn = d.place
 		}
 		o.history.states[snap.GUID] = s

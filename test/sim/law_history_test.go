@@ -17,6 +17,8 @@ type history struct {
 	usersSnapshots map[zfs.GUID]usersSnapshot
 	// keptStates has those of them that were ordinary states at first. An off-site or local copy may have skipped them.
 	keptStates map[zfs.GUID]bool
+	// offered has the snapshots that the off-site host had pulled, which tarn may never destroy.
+	offered map[zfs.GUID]bool
 	// inherited has the states of the replicas that tarn has removed. Others have to keep them in their place.
 	inherited []*holding
 	// discarded has the versions that people have destroyed.
@@ -48,7 +50,7 @@ func newHistory() history {
 	return history{
 		states: map[zfs.GUID]*state{}, policies: map[string][]*policy{}, usersSnapshots: map[zfs.GUID]usersSnapshot{},
 		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{},
-		wereActive: map[string]bool{}, lastDeleting: map[string]time.Time{},
+		wereActive: map[string]bool{}, lastDeleting: map[string]time.Time{}, offered: map[zfs.GUID]bool{},
 	}
 }
 
@@ -141,6 +143,9 @@ func (o *oracle) checkHistory() {
 	o.noteDeletions()
 	gone, ordered := o.updateInventory(), false
 	for _, h := range gone {
+		if o.history.offered[h.guid] && h.in.machine.host.offsite {
+			o.w.broken(holdTimeIsKept, "%s has destroyed %s, which it had pulled", h.in.place, o.describe(h.version))
+		}
 		if o.isPurged(h.in) {
 			o.history.discarded = append(o.history.discarded, h.version)
 		}

@@ -27,8 +27,8 @@ func (o *oracle) noteReverts() {
 	for s := range o.log.Shares() {
 		lineage := s.GetFencing().GetLineage()
 		for i, e := range lineage {
-			noted := func(r revert) bool { return r.share == s.GetId() && r.epoch == e.GetEpoch() }
-			if !e.GetReverted() || i == 0 || e.GetAt().AsTime().Equal(lineage[i-1].GetAt().AsTime()) || slices.ContainsFunc(o.reverts, noted) {
+			noted := o.ledgerOf(s.GetId()).lastRevert >= e.GetEpoch()
+			if !e.GetReverted() || i == 0 || e.GetAt().AsTime().Equal(lineage[i-1].GetAt().AsTime()) || noted {
 				continue
 			}
 			o.checkHistory()
@@ -38,6 +38,7 @@ func (o *oracle) noteReverts() {
 				return
 			}
 			o.reverts = append(o.reverts, revert{s.GetId(), e.GetEpoch(), base.version})
+			o.ledgerOf(s.GetId()).lastRevert = e.GetEpoch()
 		}
 	}
 }
@@ -60,8 +61,12 @@ func (o *oracle) isReverted(shareID string, v *version) bool {
 	return slices.ContainsFunc(o.reverts, func(r revert) bool { return r.share == shareID && v.epoch < r.epoch && !r.to.includes(v) })
 }
 
-// checkRevert demands that the first writer of a revert's epoch has the files of the chosen state.
+// checkRevert demands that the first writer of a revert's epoch has the files of the chosen state. It forgets a revert that
+// was cancelled, after which the owner has gone on with all its files.
 func (o *oracle) checkRevert(l *ledger, m mount, present *version) {
+	o.reverts = slices.DeleteFunc(o.reverts, func(r revert) bool {
+		return r.share == m.share && l.writer.epoch < r.epoch && r.epoch < m.epoch && l.writer.replica == m.replica && present.includes(l.head)
+	})
 	for _, r := range o.reverts {
 		if r.share == m.share && r.epoch == m.epoch && l.writer.epoch < m.epoch && present != r.to {
 			o.w.broken(pastComesBack, "after a revert to %s, %s serves %s with %s",

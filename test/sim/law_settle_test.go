@@ -51,6 +51,7 @@ func (w *world) settle() {
 		w.excludeOrphan(unsettled.Error())
 		if time.Since(begun) > time.Minute {
 			w.renameNamesakes()
+			_ = w.mendBaselessCopies(nil) // the next turn asks again
 			w.mountNewDataset(unsettled.Error())
 		}
 		if time.Since(begun) > settlingTime {

@@ -62,6 +62,8 @@ func (o *oracle) isWarranted(p *tarnv1.Problem) bool {
 		return o.hadMaintenance
 	case tarnv1.ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED:
 		return o.voidedLog != nil
+	case tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOTS_PRUNED:
+		return slices.ContainsFunc(o.w.hosts, (*machine).wasTouched)
 	case tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD:
 		return o.w.cluster.Offsite
 	}

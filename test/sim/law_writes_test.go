@@ -22,6 +22,8 @@ type ledger struct {
 	settledAt time.Time
 	// recovery is set from an operator's call until the share has a new writer.
 	recovery *recovery
+	// lastRevert is the epoch of the last revert that the log has shown.
+	lastRevert uint64
 	// destroyed is when a person destroyed the dataset of this member.
 	destroyed time.Time
 }

@@ -86,6 +86,7 @@ var suites = []suite{
 	servers("upgrade", "TestUpgrade"),
 	servers("shutdown", "TestCleanShutdown"),
 	servers("tree", "TestTree"),
+	servers("pulled", "TestPulledCopy"),
 	servers("containers", "TestContainers"),
 	servers("exports", "TestExports"),
 	servers("lxc", "TestLXC"),

@@ -24,6 +24,7 @@ type offsiteCmd struct {
 	Wait    local.OffsiteWaitCmd    `cmd:"" help:"On the off-site host: wait until its copies have caught up since it started."`
 	Release local.OffsiteReleaseCmd `cmd:"" help:"On the off-site host: carry out the orders that wait for the hold time."`
 	Notify  local.OffsiteNotifyCmd  `cmd:"" help:"On the off-site host: say where it tells that home is silent, or has ordered a deletion."`
+	Take    local.OffsiteTakeCmd    `cmd:"" help:"On the off-site host: offer a copy that another tool has made, so that a new replica continues from it."`
 	Recover offsiteRecover          `cmd:"" help:"At home, after a disaster: bring the lost shares back from an off-site host."`
 }
 

@@ -198,7 +198,9 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
-	c.takeUpOrphan(ctx, a, shareID)
+	if c.takeUpOrphan(ctx, a, shareID); c.OnlyHost != "" {
+		a.printOffersOfShare(ctx, shareID, c.OnlyHost)
+	}
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
 		FromDataset: c.FromDataset, Dataset: c.Into, Keep: c.Keep, NoHistory: c.NoHistory, Replaces: replaces, Offsite: offsite,

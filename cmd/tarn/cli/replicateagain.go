@@ -33,6 +33,9 @@ func (c *replicateCmd) planAgain(ctx context.Context, a *app, req *tarnv1.Replic
 		c.Dataset, req.GetFromHost(), command.Printable(nameOf(s)), verb, c.To)
 	c.printChanges(a.stderr, req)
 	a.printUncopied(ctx, a.stderr, s, c.To)
+	if there == nil {
+		a.printOffersOfShare(ctx, s.GetId(), c.To)
+	}
 	if there != nil {
 		a.warnOfUnused("no-history", "a new copy")
 	} else if c.NoHistory || c.KeepCopy != "" || c.offsite {

@@ -132,6 +132,7 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	if c.offsite {
 		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
 		fmt.Fprintln(w, "  that copy may be a day behind, and is never served or promoted; `tarn replica set --help` has its settings")
+		printOffers(w, to, plan.GetPreview().GetOffers())
 		return
 	}
 	if c.KeepCopy != "" {
@@ -140,10 +141,14 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	switch {
 	case plan.GetPreview().GetFinding().GetContainer():
 		fmt.Fprintf(w, "  the members are sent to %s, or only their changes if a dataset there has a snapshot in common\n", to)
+		if plan.GetPreview().GetCopy() != nil {
+			printReach(w, req)
+		}
 	case req.GetCopy() != workflow.NoCopy:
 		host := hostpool.Host(to)
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", req.GetCopy(), host)
 		fmt.Fprintln(w, "  it gets no snapshots that are older than its newest; a new copy, with another --into, would")
+		printReach(w, req)
 	case plan.GetPreview().GetFinding().GetSnapshots() == 0:
 		fmt.Fprintf(w, "  all its files are sent to %s\n", to)
 	case c.NoHistory || strings.EqualFold(copied, extraspec.KeepNone):

@@ -110,6 +110,9 @@ func (c *OffsiteReleaseCmd) Run(ctx context.Context, a *App) error {
 		for _, o := range orders {
 			fmt.Fprintln(a.Stderr, b.describe(o))
 		}
+		if err := b.printTaken(ctx, a, orders); err != nil {
+			return err
+		}
 		if err := a.Confirm(ctx, c.Yes, "This carries out %s at the next contact with home. The data are gone for good.", command.Plural(len(orders), "order")); err != nil {
 			return err
 		}

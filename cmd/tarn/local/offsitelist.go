@@ -49,6 +49,11 @@ func (c *OffsiteListCmd) Run(ctx context.Context, a *App) error {
 		for _, o := range b.waiting(c.Share) {
 			fmt.Fprintln(a.Stderr, b.describe(o))
 		}
+		if c.Share == "" {
+			if err := b.printOffered(ctx, a); err != nil {
+				return err
+			}
+		}
 		switch {
 		case a.Output != "table":
 			return a.PrintMachine(a.Stdout, list)

@@ -2565,6 +2565,8 @@ type Inquiry struct {
 	//	*Inquiry_Arrival
 	//	*Inquiry_Snapshots
 	//	*Inquiry_Containers
+	//	*Inquiry_Offers
+	//	*Inquiry_OfferPlan
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2695,6 +2697,24 @@ func (x *Inquiry) GetContainers() *ContainersQuestion {
 	return nil
 }
 
+func (x *Inquiry) GetOffers() *OffersQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_Offers); ok {
+			return x.Offers
+		}
+	}
+	return nil
+}
+
+func (x *Inquiry) GetOfferPlan() *OfferPlanQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_OfferPlan); ok {
+			return x.OfferPlan
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -2735,6 +2755,14 @@ type Inquiry_Containers struct {
 	Containers *ContainersQuestion `protobuf:"bytes,18,opt,name=containers,proto3,oneof"`
 }
 
+type Inquiry_Offers struct {
+	Offers *OffersQuestion `protobuf:"bytes,19,opt,name=offers,proto3,oneof"`
+}
+
+type Inquiry_OfferPlan struct {
+	OfferPlan *OfferPlanQuestion `protobuf:"bytes,20,opt,name=offer_plan,json=offerPlan,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -2753,6 +2781,10 @@ func (*Inquiry_Snapshots) isInquiry_Question() {}
 
 func (*Inquiry_Containers) isInquiry_Question() {}
 
+func (*Inquiry_Offers) isInquiry_Question() {}
+
+func (*Inquiry_OfferPlan) isInquiry_Question() {}
+
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2770,6 +2802,8 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_Arrival
 	//	*InquiryAnswer_Snapshots
 	//	*InquiryAnswer_Containers
+	//	*InquiryAnswer_Offers
+	//	*InquiryAnswer_OfferPlan
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2907,6 +2941,24 @@ func (x *InquiryAnswer) GetContainers() *ContainersAnswer {
 	return nil
 }
 
+func (x *InquiryAnswer) GetOffers() *OffersAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_Offers); ok {
+			return x.Offers
+		}
+	}
+	return nil
+}
+
+func (x *InquiryAnswer) GetOfferPlan() *OfferPlan {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_OfferPlan); ok {
+			return x.OfferPlan
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -2947,6 +2999,14 @@ type InquiryAnswer_Containers struct {
 	Containers *ContainersAnswer `protobuf:"bytes,18,opt,name=containers,proto3,oneof"`
 }
 
+type InquiryAnswer_Offers struct {
+	Offers *OffersAnswer `protobuf:"bytes,19,opt,name=offers,proto3,oneof"`
+}
+
+type InquiryAnswer_OfferPlan struct {
+	OfferPlan *OfferPlan `protobuf:"bytes,20,opt,name=offer_plan,json=offerPlan,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -2965,6 +3025,236 @@ func (*InquiryAnswer_Snapshots) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Containers) isInquiryAnswer_Answer() {}
 
+func (*InquiryAnswer_Offers) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_OfferPlan) isInquiryAnswer_Answer() {}
+
+// OffersQuestion asks an off-site host for the datasets of `tarn offsite take` that no replica has yet.
+type OffersQuestion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for all pools.
+	Pool          string `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OffersQuestion) Reset() {
+	*x = OffersQuestion{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OffersQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OffersQuestion) ProtoMessage() {}
+
+func (x *OffersQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OffersQuestion.ProtoReflect.Descriptor instead.
+func (*OffersQuestion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *OffersQuestion) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+// OffersAnswer answers an OffersQuestion.
+type OffersAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offers        []*Offer               `protobuf:"bytes,1,rep,name=offers,proto3" json:"offers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OffersAnswer) Reset() {
+	*x = OffersAnswer{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OffersAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OffersAnswer) ProtoMessage() {}
+
+func (x *OffersAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OffersAnswer.ProtoReflect.Descriptor instead.
+func (*OffersAnswer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *OffersAnswer) GetOffers() []*Offer {
+	if x != nil {
+		return x.Offers
+	}
+	return nil
+}
+
+// OfferPlanQuestion asks the host of a dataset or share which of its datasets would continue from offers.
+type OfferPlanQuestion struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Offers []*Offer               `protobuf:"bytes,1,rep,name=offers,proto3" json:"offers,omitempty"`
+	// Its dataset, tree, backup and pool_key count.
+	Source *ManageQuestion `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	// The active replicas of an existing share and its members, in place of the dataset and the tree.
+	ReplicaIds    []string `protobuf:"bytes,3,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferPlanQuestion) Reset() {
+	*x = OfferPlanQuestion{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferPlanQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferPlanQuestion) ProtoMessage() {}
+
+func (x *OfferPlanQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferPlanQuestion.ProtoReflect.Descriptor instead.
+func (*OfferPlanQuestion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *OfferPlanQuestion) GetOffers() []*Offer {
+	if x != nil {
+		return x.Offers
+	}
+	return nil
+}
+
+func (x *OfferPlanQuestion) GetSource() *ManageQuestion {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *OfferPlanQuestion) GetReplicaIds() []string {
+	if x != nil {
+		return x.ReplicaIds
+	}
+	return nil
+}
+
+// Offer is another tool's copy, from which a new off-site replica may continue.
+type Offer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name before it was offered.
+	FormerDataset string `protobuf:"bytes,1,opt,name=former_dataset,json=formerDataset,proto3" json:"former_dataset,omitempty"`
+	// Its newest snapshots.
+	Guids     []uint64 `protobuf:"fixed64,2,rep,packed,name=guids,proto3" json:"guids,omitempty"`
+	Encrypted bool     `protobuf:"varint,3,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// It has a key of its own, so that it takes only raw streams.
+	Raw           bool `protobuf:"varint,4,opt,name=raw,proto3" json:"raw,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Offer) Reset() {
+	*x = Offer{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Offer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Offer) ProtoMessage() {}
+
+func (x *Offer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Offer.ProtoReflect.Descriptor instead.
+func (*Offer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Offer) GetFormerDataset() string {
+	if x != nil {
+		return x.FormerDataset
+	}
+	return ""
+}
+
+func (x *Offer) GetGuids() []uint64 {
+	if x != nil {
+		return x.Guids
+	}
+	return nil
+}
+
+func (x *Offer) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *Offer) GetRaw() bool {
+	if x != nil {
+		return x.Raw
+	}
+	return false
+}
+
 // RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -2981,7 +3271,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2993,7 +3283,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3006,7 +3296,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RetentionQuestion) GetReplicaId() string {
@@ -3054,7 +3344,7 @@ type HistoryQuestion struct {
 
 func (x *HistoryQuestion) Reset() {
 	*x = HistoryQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3356,7 @@ func (x *HistoryQuestion) String() string {
 func (*HistoryQuestion) ProtoMessage() {}
 
 func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3369,7 @@ func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuestion.ProtoReflect.Descriptor instead.
 func (*HistoryQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HistoryQuestion) GetReplicaId() string {
@@ -3126,7 +3416,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3428,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3441,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HistoryAnswer) GetStates() []*HistoryState {
@@ -3192,7 +3482,7 @@ type SnapshotsQuestion struct {
 
 func (x *SnapshotsQuestion) Reset() {
 	*x = SnapshotsQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3204,7 +3494,7 @@ func (x *SnapshotsQuestion) String() string {
 func (*SnapshotsQuestion) ProtoMessage() {}
 
 func (x *SnapshotsQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3217,7 +3507,7 @@ func (x *SnapshotsQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsQuestion.ProtoReflect.Descriptor instead.
 func (*SnapshotsQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SnapshotsQuestion) GetReplicaIds() []string {
@@ -3237,7 +3527,7 @@ type SnapshotsAnswer struct {
 
 func (x *SnapshotsAnswer) Reset() {
 	*x = SnapshotsAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3539,7 @@ func (x *SnapshotsAnswer) String() string {
 func (*SnapshotsAnswer) ProtoMessage() {}
 
 func (x *SnapshotsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3552,7 @@ func (x *SnapshotsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotsAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SnapshotsAnswer) GetLists() map[string]*SnapshotList {
@@ -3282,7 +3572,7 @@ type ContainersQuestion struct {
 
 func (x *ContainersQuestion) Reset() {
 	*x = ContainersQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3294,7 +3584,7 @@ func (x *ContainersQuestion) String() string {
 func (*ContainersQuestion) ProtoMessage() {}
 
 func (x *ContainersQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3307,7 +3597,7 @@ func (x *ContainersQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainersQuestion.ProtoReflect.Descriptor instead.
 func (*ContainersQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ContainersQuestion) GetReplicaId() string {
@@ -3327,7 +3617,7 @@ type ContainersAnswer struct {
 
 func (x *ContainersAnswer) Reset() {
 	*x = ContainersAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3629,7 @@ func (x *ContainersAnswer) String() string {
 func (*ContainersAnswer) ProtoMessage() {}
 
 func (x *ContainersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3642,7 @@ func (x *ContainersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainersAnswer.ProtoReflect.Descriptor instead.
 func (*ContainersAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ContainersAnswer) GetUnbound() []string {
@@ -3372,7 +3662,7 @@ type DivergentQuestion struct {
 
 func (x *DivergentQuestion) Reset() {
 	*x = DivergentQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3384,7 +3674,7 @@ func (x *DivergentQuestion) String() string {
 func (*DivergentQuestion) ProtoMessage() {}
 
 func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3397,7 +3687,7 @@ func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentQuestion.ProtoReflect.Descriptor instead.
 func (*DivergentQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DivergentQuestion) GetGuid() uint64 {
@@ -3448,7 +3738,7 @@ type ManageQuestion struct {
 
 func (x *ManageQuestion) Reset() {
 	*x = ManageQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3750,7 @@ func (x *ManageQuestion) String() string {
 func (*ManageQuestion) ProtoMessage() {}
 
 func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3763,7 @@ func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageQuestion.ProtoReflect.Descriptor instead.
 func (*ManageQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ManageQuestion) GetDataset() string {
@@ -3601,7 +3891,7 @@ type BaseQuestion struct {
 
 func (x *BaseQuestion) Reset() {
 	*x = BaseQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3903,7 @@ func (x *BaseQuestion) String() string {
 func (*BaseQuestion) ProtoMessage() {}
 
 func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3916,7 @@ func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseQuestion.ProtoReflect.Descriptor instead.
 func (*BaseQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BaseQuestion) GetReplicaId() string {
@@ -3655,7 +3945,7 @@ type PurgeReport struct {
 
 func (x *PurgeReport) Reset() {
 	*x = PurgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3957,7 @@ func (x *PurgeReport) String() string {
 func (*PurgeReport) ProtoMessage() {}
 
 func (x *PurgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3970,7 @@ func (x *PurgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
 func (*PurgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PurgeReport) GetGuid() uint64 {
@@ -3721,7 +4011,7 @@ type PoolReport struct {
 
 func (x *PoolReport) Reset() {
 	*x = PoolReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3733,7 +4023,7 @@ func (x *PoolReport) String() string {
 func (*PoolReport) ProtoMessage() {}
 
 func (x *PoolReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3746,7 +4036,7 @@ func (x *PoolReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolReport.ProtoReflect.Descriptor instead.
 func (*PoolReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PoolReport) GetName() string {
@@ -3811,7 +4101,7 @@ type SpaceShortage struct {
 
 func (x *SpaceShortage) Reset() {
 	*x = SpaceShortage{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3823,7 +4113,7 @@ func (x *SpaceShortage) String() string {
 func (*SpaceShortage) ProtoMessage() {}
 
 func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3836,7 +4126,7 @@ func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceShortage.ProtoReflect.Descriptor instead.
 func (*SpaceShortage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SpaceShortage) GetDataset() string {
@@ -3960,7 +4250,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3972,7 +4262,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3985,7 +4275,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReplicaReport) GetReplicaId() string {
@@ -4387,7 +4677,7 @@ type CleanStop struct {
 
 func (x *CleanStop) Reset() {
 	*x = CleanStop{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4689,7 @@ func (x *CleanStop) String() string {
 func (*CleanStop) ProtoMessage() {}
 
 func (x *CleanStop) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4702,7 @@ func (x *CleanStop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CleanStop.ProtoReflect.Descriptor instead.
 func (*CleanStop) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CleanStop) GetEpoch() uint64 {
@@ -4463,7 +4753,7 @@ type SnapshotList struct {
 
 func (x *SnapshotList) Reset() {
 	*x = SnapshotList{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4475,7 +4765,7 @@ func (x *SnapshotList) String() string {
 func (*SnapshotList) ProtoMessage() {}
 
 func (x *SnapshotList) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4488,7 +4778,7 @@ func (x *SnapshotList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotList.ProtoReflect.Descriptor instead.
 func (*SnapshotList) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SnapshotList) GetSnapshots() []*ListedSnapshot {
@@ -4574,7 +4864,7 @@ type ListedSnapshot struct {
 
 func (x *ListedSnapshot) Reset() {
 	*x = ListedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4586,7 +4876,7 @@ func (x *ListedSnapshot) String() string {
 func (*ListedSnapshot) ProtoMessage() {}
 
 func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4599,7 +4889,7 @@ func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedSnapshot.ProtoReflect.Descriptor instead.
 func (*ListedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListedSnapshot) GetGuid() uint64 {
@@ -4673,7 +4963,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +4975,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +4988,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MirrorReport) GetRevision() uint64 {
@@ -4779,7 +5069,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4791,7 +5081,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4804,7 +5094,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Backlog) GetReplicaId() string {
@@ -4854,7 +5144,7 @@ type EarlyPruning struct {
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4866,7 +5156,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4879,7 +5169,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -4962,7 +5252,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4974,7 +5264,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4987,7 +5277,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *InUse) GetOpId() string {
@@ -5031,7 +5321,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5043,7 +5333,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5056,7 +5346,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -5104,7 +5394,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5406,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5419,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -5198,7 +5488,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5210,7 +5500,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5223,7 +5513,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -5283,7 +5573,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5295,7 +5585,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5308,7 +5598,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -5378,7 +5668,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5390,7 +5680,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5403,7 +5693,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -5473,7 +5763,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5485,7 +5775,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5498,7 +5788,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -5586,7 +5876,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +5888,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +5901,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Endpoint) GetId() string {
@@ -5690,7 +5980,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5702,7 +5992,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5715,7 +6005,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Connections) GetShareId() string {
@@ -5743,7 +6033,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5755,7 +6045,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5768,7 +6058,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Place) GetDataset() string {
@@ -5799,7 +6089,7 @@ type CopiesQuestion struct {
 
 func (x *CopiesQuestion) Reset() {
 	*x = CopiesQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +6101,7 @@ func (x *CopiesQuestion) String() string {
 func (*CopiesQuestion) ProtoMessage() {}
 
 func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +6114,7 @@ func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesQuestion.ProtoReflect.Descriptor instead.
 func (*CopiesQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CopiesQuestion) GetPool() string {
@@ -5859,7 +6149,7 @@ type CopiesAnswer struct {
 
 func (x *CopiesAnswer) Reset() {
 	*x = CopiesAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +6161,7 @@ func (x *CopiesAnswer) String() string {
 func (*CopiesAnswer) ProtoMessage() {}
 
 func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +6174,7 @@ func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesAnswer.ProtoReflect.Descriptor instead.
 func (*CopiesAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CopiesAnswer) GetCopies() []*StoredCopy {
@@ -5950,7 +6240,7 @@ type StoredCopy struct {
 
 func (x *StoredCopy) Reset() {
 	*x = StoredCopy{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5962,7 +6252,7 @@ func (x *StoredCopy) String() string {
 func (*StoredCopy) ProtoMessage() {}
 
 func (x *StoredCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5975,7 +6265,7 @@ func (x *StoredCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredCopy.ProtoReflect.Descriptor instead.
 func (*StoredCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *StoredCopy) GetDataset() string {
@@ -6183,7 +6473,7 @@ type PledgeTerms struct {
 
 func (x *PledgeTerms) Reset() {
 	*x = PledgeTerms{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[56]
+	mi := &file_tarn_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6195,7 +6485,7 @@ func (x *PledgeTerms) String() string {
 func (*PledgeTerms) ProtoMessage() {}
 
 func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[56]
+	mi := &file_tarn_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6498,7 @@ func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeTerms.ProtoReflect.Descriptor instead.
 func (*PledgeTerms) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PledgeTerms) GetVersion() string {
@@ -6252,7 +6542,7 @@ type PledgeOrder struct {
 
 func (x *PledgeOrder) Reset() {
 	*x = PledgeOrder{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[57]
+	mi := &file_tarn_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6264,7 +6554,7 @@ func (x *PledgeOrder) String() string {
 func (*PledgeOrder) ProtoMessage() {}
 
 func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[57]
+	mi := &file_tarn_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6277,7 +6567,7 @@ func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeOrder.ProtoReflect.Descriptor instead.
 func (*PledgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PledgeOrder) GetVersion() string {
@@ -6321,7 +6611,7 @@ type PledgeReport struct {
 
 func (x *PledgeReport) Reset() {
 	*x = PledgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[58]
+	mi := &file_tarn_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6333,7 +6623,7 @@ func (x *PledgeReport) String() string {
 func (*PledgeReport) ProtoMessage() {}
 
 func (x *PledgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[58]
+	mi := &file_tarn_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6346,7 +6636,7 @@ func (x *PledgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeReport.ProtoReflect.Descriptor instead.
 func (*PledgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PledgeReport) GetVersions() []string {
@@ -6621,7 +6911,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchanged\x129\n" +
 	"\n" +
 	"full_after\x18\xf3\x02 \x01(\v2\x19.google.protobuf.DurationR\tfullAfterB\x15\n" +
-	"\x13_peer_clock_differs\"\x9c\x04\n" +
+	"\x13_peer_clock_differs\"\x8c\x05\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -6635,9 +6925,12 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tsnapshots\x18\x11 \x01(\v2\x1a.tarn.v1.SnapshotsQuestionH\x00R\tsnapshots\x12=\n" +
 	"\n" +
 	"containers\x18\x12 \x01(\v2\x1b.tarn.v1.ContainersQuestionH\x00R\n" +
-	"containersB\n" +
+	"containers\x121\n" +
+	"\x06offers\x18\x13 \x01(\v2\x17.tarn.v1.OffersQuestionH\x00R\x06offers\x12;\n" +
 	"\n" +
-	"\bquestion\"\xaa\x04\n" +
+	"offer_plan\x18\x14 \x01(\v2\x1a.tarn.v1.OfferPlanQuestionH\x00R\tofferPlanB\n" +
+	"\n" +
+	"\bquestion\"\x90\x05\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -6652,8 +6945,25 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tsnapshots\x18\x11 \x01(\v2\x18.tarn.v1.SnapshotsAnswerH\x00R\tsnapshots\x12;\n" +
 	"\n" +
 	"containers\x18\x12 \x01(\v2\x19.tarn.v1.ContainersAnswerH\x00R\n" +
-	"containersB\b\n" +
-	"\x06answer\"\xa1\x01\n" +
+	"containers\x12/\n" +
+	"\x06offers\x18\x13 \x01(\v2\x15.tarn.v1.OffersAnswerH\x00R\x06offers\x123\n" +
+	"\n" +
+	"offer_plan\x18\x14 \x01(\v2\x12.tarn.v1.OfferPlanH\x00R\tofferPlanB\b\n" +
+	"\x06answer\"$\n" +
+	"\x0eOffersQuestion\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\tR\x04pool\"6\n" +
+	"\fOffersAnswer\x12&\n" +
+	"\x06offers\x18\x01 \x03(\v2\x0e.tarn.v1.OfferR\x06offers\"\x8d\x01\n" +
+	"\x11OfferPlanQuestion\x12&\n" +
+	"\x06offers\x18\x01 \x03(\v2\x0e.tarn.v1.OfferR\x06offers\x12/\n" +
+	"\x06source\x18\x02 \x01(\v2\x17.tarn.v1.ManageQuestionR\x06source\x12\x1f\n" +
+	"\vreplica_ids\x18\x03 \x03(\tR\n" +
+	"replicaIds\"t\n" +
+	"\x05Offer\x12%\n" +
+	"\x0eformer_dataset\x18\x01 \x01(\tR\rformerDataset\x12\x14\n" +
+	"\x05guids\x18\x02 \x03(\x06R\x05guids\x12\x1c\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\x12\x10\n" +
+	"\x03raw\x18\x04 \x01(\bR\x03raw\"\xa1\x01\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12'\n" +
@@ -7022,7 +7332,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(Squash)(0),                   // 1: tarn.v1.Squash
@@ -7050,256 +7360,268 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*ReportResponse)(nil),        // 23: tarn.v1.ReportResponse
 	(*Inquiry)(nil),               // 24: tarn.v1.Inquiry
 	(*InquiryAnswer)(nil),         // 25: tarn.v1.InquiryAnswer
-	(*RetentionQuestion)(nil),     // 26: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 27: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 28: tarn.v1.HistoryAnswer
-	(*SnapshotsQuestion)(nil),     // 29: tarn.v1.SnapshotsQuestion
-	(*SnapshotsAnswer)(nil),       // 30: tarn.v1.SnapshotsAnswer
-	(*ContainersQuestion)(nil),    // 31: tarn.v1.ContainersQuestion
-	(*ContainersAnswer)(nil),      // 32: tarn.v1.ContainersAnswer
-	(*DivergentQuestion)(nil),     // 33: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 34: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 35: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 36: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 37: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 38: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 39: tarn.v1.ReplicaReport
-	(*CleanStop)(nil),             // 40: tarn.v1.CleanStop
-	(*SnapshotList)(nil),          // 41: tarn.v1.SnapshotList
-	(*ListedSnapshot)(nil),        // 42: tarn.v1.ListedSnapshot
-	(*MirrorReport)(nil),          // 43: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 44: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 45: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 46: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 47: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 48: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 49: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 50: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 51: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 52: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 53: tarn.v1.Endpoint
-	(*Connections)(nil),           // 54: tarn.v1.Connections
-	(*Place)(nil),                 // 55: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 56: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 57: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 58: tarn.v1.StoredCopy
-	(*PledgeTerms)(nil),           // 59: tarn.v1.PledgeTerms
-	(*PledgeOrder)(nil),           // 60: tarn.v1.PledgeOrder
-	(*PledgeReport)(nil),          // 61: tarn.v1.PledgeReport
-	nil,                           // 62: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 63: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 64: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 65: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 66: tarn.v1.PurgeOrder
-	(Role)(0),                     // 67: tarn.v1.Role
-	(*LineageEntry)(nil),          // 68: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 69: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 70: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 71: tarn.v1.Mirror
-	(*Tree)(nil),                  // 72: tarn.v1.Tree
-	(*Offsite)(nil),               // 73: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 74: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 75: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 76: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 77: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 78: tarn.v1.Pin
-	(AccessLevel)(0),              // 79: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 80: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 81: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 82: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 83: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 84: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 85: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 86: tarn.v1.DiskTrouble
-	(*ReplicaWays)(nil),           // 87: tarn.v1.ReplicaWays
-	(*GossipOrders)(nil),          // 88: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 89: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 90: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 91: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 92: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 93: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 94: tarn.v1.CheckRecoveryResponse
-	(*HistoryState)(nil),          // 95: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 96: tarn.v1.PoolIntegrity
-	(*Reservations)(nil),          // 97: tarn.v1.Reservations
-	(*TransferProgress)(nil),      // 98: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 99: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 100: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 101: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 102: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 103: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 104: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 105: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 106: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 107: tarn.v1.StateList
+	(*OffersQuestion)(nil),        // 26: tarn.v1.OffersQuestion
+	(*OffersAnswer)(nil),          // 27: tarn.v1.OffersAnswer
+	(*OfferPlanQuestion)(nil),     // 28: tarn.v1.OfferPlanQuestion
+	(*Offer)(nil),                 // 29: tarn.v1.Offer
+	(*RetentionQuestion)(nil),     // 30: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 31: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 32: tarn.v1.HistoryAnswer
+	(*SnapshotsQuestion)(nil),     // 33: tarn.v1.SnapshotsQuestion
+	(*SnapshotsAnswer)(nil),       // 34: tarn.v1.SnapshotsAnswer
+	(*ContainersQuestion)(nil),    // 35: tarn.v1.ContainersQuestion
+	(*ContainersAnswer)(nil),      // 36: tarn.v1.ContainersAnswer
+	(*DivergentQuestion)(nil),     // 37: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 38: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 39: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 40: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 41: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 42: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 43: tarn.v1.ReplicaReport
+	(*CleanStop)(nil),             // 44: tarn.v1.CleanStop
+	(*SnapshotList)(nil),          // 45: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 46: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 47: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 48: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 49: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 50: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 51: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 52: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 53: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 54: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 55: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 56: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 57: tarn.v1.Endpoint
+	(*Connections)(nil),           // 58: tarn.v1.Connections
+	(*Place)(nil),                 // 59: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 60: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 61: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 62: tarn.v1.StoredCopy
+	(*PledgeTerms)(nil),           // 63: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 64: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 65: tarn.v1.PledgeReport
+	nil,                           // 66: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 67: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 68: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 69: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 70: tarn.v1.PurgeOrder
+	(Role)(0),                     // 71: tarn.v1.Role
+	(*LineageEntry)(nil),          // 72: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 73: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 74: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 75: tarn.v1.Mirror
+	(*Tree)(nil),                  // 76: tarn.v1.Tree
+	(*Offsite)(nil),               // 77: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 78: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 79: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 80: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 81: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 82: tarn.v1.Pin
+	(AccessLevel)(0),              // 83: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 84: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 85: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 86: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 87: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 88: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 89: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 90: tarn.v1.DiskTrouble
+	(*ReplicaWays)(nil),           // 91: tarn.v1.ReplicaWays
+	(*GossipOrders)(nil),          // 92: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 93: tarn.v1.CheckRecoveryRequest
+	(*RetentionPreview)(nil),      // 94: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 95: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 96: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 97: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 98: tarn.v1.CheckRecoveryResponse
+	(*OfferPlan)(nil),             // 99: tarn.v1.OfferPlan
+	(*HistoryState)(nil),          // 100: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 101: tarn.v1.PoolIntegrity
+	(*Reservations)(nil),          // 102: tarn.v1.Reservations
+	(*TransferProgress)(nil),      // 103: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 104: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 105: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 106: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 107: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 108: tarn.v1.TreeSurvey
+	(*RecoveryGoal)(nil),          // 109: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 110: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 111: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 112: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	64,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	64,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	68,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	68,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	8,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	65,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	69,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	11,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	66,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	67,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	70,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	71,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	14,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	15,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	17,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	17,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	18,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	65,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	65,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	69,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	69,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	20,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	68,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	72,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	16,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	69,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	70,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	73,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	74,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	13,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	71,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	72,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	73,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	74,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	75,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	75,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	76,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	77,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	78,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	79,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	76,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	77,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	78,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	80,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	81,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	82,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
 	12,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	60,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	74,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	64,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	78,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
 	15,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	70,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	74,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	74,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	78,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
 	14,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
 	19,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	1,   // 38: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	53,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	53,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	79,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	39,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	37,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	80,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	57,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	57,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	83,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	43,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	41,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	84,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
 	25,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	81,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	82,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	36,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	83,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	74,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	74,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	54,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	84,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	85,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	85,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	86,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	40,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	87,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	78,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	78,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	58,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	88,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	89,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
 	22,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	86,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	87,  // 57: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
-	74,  // 58: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	90,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	91,  // 57: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	78,  // 58: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
 	24,  // 59: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	88,  // 60: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	92,  // 60: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
 	8,   // 61: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	54,  // 62: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	74,  // 63: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	65,  // 64: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	26,  // 65: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	33,  // 66: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	34,  // 67: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	35,  // 68: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	27,  // 69: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	56,  // 70: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	89,  // 71: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	29,  // 72: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	31,  // 73: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	90,  // 74: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	91,  // 75: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	92,  // 76: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	93,  // 77: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	28,  // 78: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	57,  // 79: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	94,  // 80: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	30,  // 81: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	32,  // 82: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	70,  // 83: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	74,  // 84: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	74,  // 85: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	95,  // 86: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	62,  // 87: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	72,  // 88: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	70,  // 89: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	70,  // 90: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	38,  // 91: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	96,  // 92: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	97,  // 93: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
-	67,  // 94: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	74,  // 95: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	65,  // 96: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	98,  // 97: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	47,  // 98: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	99,  // 99: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	48,  // 100: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	100, // 101: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	49,  // 102: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	49,  // 103: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	81,  // 104: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	101, // 105: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	46,  // 106: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	102, // 107: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	45,  // 108: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	43,  // 109: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	55,  // 110: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	103, // 111: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	41,  // 112: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	61,  // 113: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	2,   // 114: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	40,  // 115: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
-	42,  // 116: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	63,  // 117: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	44,  // 118: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	65,  // 119: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	74,  // 120: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	74,  // 121: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	74,  // 122: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	74,  // 123: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	74,  // 124: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	51,  // 125: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	59,  // 126: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	51,  // 127: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	51,  // 128: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	65,  // 129: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	65,  // 130: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	65,  // 131: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	74,  // 132: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	58,  // 133: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	75,  // 134: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	74,  // 135: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	104, // 136: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	74,  // 137: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	74,  // 138: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	104, // 139: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	105, // 140: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	74,  // 141: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	74,  // 142: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	76,  // 143: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	106, // 144: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	74,  // 145: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	14,  // 146: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	65,  // 147: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	65,  // 148: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	41,  // 149: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	107, // 150: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 151: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 152: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 153: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	50,  // 154: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 155: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 156: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 157: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 158: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	52,  // 159: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 160: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	156, // [156:161] is the sub-list for method output_type
-	151, // [151:156] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	58,  // 62: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	78,  // 63: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	69,  // 64: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	30,  // 65: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	37,  // 66: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	38,  // 67: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	39,  // 68: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	31,  // 69: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	60,  // 70: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	93,  // 71: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	33,  // 72: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	35,  // 73: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	26,  // 74: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
+	28,  // 75: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
+	94,  // 76: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	95,  // 77: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	96,  // 78: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	97,  // 79: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	32,  // 80: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	61,  // 81: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	98,  // 82: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	34,  // 83: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	36,  // 84: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	27,  // 85: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
+	99,  // 86: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
+	29,  // 87: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
+	29,  // 88: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
+	38,  // 89: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
+	74,  // 90: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	78,  // 91: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	78,  // 92: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	100, // 93: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	66,  // 94: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	76,  // 95: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	74,  // 96: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	74,  // 97: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	42,  // 98: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	101, // 99: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	102, // 100: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
+	71,  // 101: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	78,  // 102: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	69,  // 103: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	103, // 104: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	51,  // 105: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	104, // 106: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	52,  // 107: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	105, // 108: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	53,  // 109: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	53,  // 110: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	85,  // 111: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	106, // 112: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	50,  // 113: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	107, // 114: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	49,  // 115: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	47,  // 116: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	59,  // 117: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	108, // 118: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	45,  // 119: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	65,  // 120: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	2,   // 121: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	44,  // 122: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	46,  // 123: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	67,  // 124: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	48,  // 125: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	69,  // 126: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	78,  // 127: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	78,  // 128: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	78,  // 129: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	78,  // 130: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	78,  // 131: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 132: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	63,  // 133: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	55,  // 134: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	55,  // 135: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	69,  // 136: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	69,  // 137: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	69,  // 138: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	78,  // 139: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	62,  // 140: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	79,  // 141: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	78,  // 142: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	109, // 143: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	78,  // 144: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	78,  // 145: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	109, // 146: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	110, // 147: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	78,  // 148: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	78,  // 149: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	80,  // 150: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	111, // 151: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	78,  // 152: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	14,  // 153: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	69,  // 154: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	69,  // 155: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	45,  // 156: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	112, // 157: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 158: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 159: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 160: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	54,  // 161: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 162: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 163: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 164: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 165: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	56,  // 166: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 167: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	163, // [163:168] is the sub-list for method output_type
+	158, // [158:163] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7322,6 +7644,8 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_Arrival)(nil),
 		(*Inquiry_Snapshots)(nil),
 		(*Inquiry_Containers)(nil),
+		(*Inquiry_Offers)(nil),
+		(*Inquiry_OfferPlan)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[22].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
@@ -7333,16 +7657,18 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Arrival)(nil),
 		(*InquiryAnswer_Snapshots)(nil),
 		(*InquiryAnswer_Containers)(nil),
+		(*InquiryAnswer_Offers)(nil),
+		(*InquiryAnswer_OfferPlan)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[40].OneofWrappers = []any{}
 	file_tarn_v1_agent_proto_msgTypes[44].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[48].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   61,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

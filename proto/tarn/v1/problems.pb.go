@@ -239,6 +239,8 @@ const (
 	ProblemKind_PROBLEM_KIND_ZFS_UNSAFE ProblemKind = 66
 	// Both of two servers took over, and the decisions of one were discarded.
 	ProblemKind_PROBLEM_KIND_DECISIONS_DISCARDED ProblemKind = 70
+	// Another program has destroyed tarn's snapshots of an active replica within the last day.
+	ProblemKind_PROBLEM_KIND_SNAPSHOTS_PRUNED ProblemKind = 80
 )
 
 // Enum value maps for ProblemKind.
@@ -308,6 +310,7 @@ var (
 		61: "PROBLEM_KIND_BIND_MOUNT_LOST",
 		66: "PROBLEM_KIND_ZFS_UNSAFE",
 		70: "PROBLEM_KIND_DECISIONS_DISCARDED",
+		80: "PROBLEM_KIND_SNAPSHOTS_PRUNED",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":          0,
@@ -374,6 +377,7 @@ var (
 		"PROBLEM_KIND_BIND_MOUNT_LOST":      61,
 		"PROBLEM_KIND_ZFS_UNSAFE":           66,
 		"PROBLEM_KIND_DECISIONS_DISCARDED":  70,
+		"PROBLEM_KIND_SNAPSHOTS_PRUNED":     80,
 	}
 )
 
@@ -683,7 +687,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xa4\x10\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xc7\x10\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -749,7 +753,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x1bPROBLEM_KIND_FOREIGN_EXPORT\x10<\x12 \n" +
 	"\x1cPROBLEM_KIND_BIND_MOUNT_LOST\x10=\x12\x1b\n" +
 	"\x17PROBLEM_KIND_ZFS_UNSAFE\x10B\x12$\n" +
-	" PROBLEM_KIND_DECISIONS_DISCARDED\x10FB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	" PROBLEM_KIND_DECISIONS_DISCARDED\x10F\x12!\n" +
+	"\x1dPROBLEM_KIND_SNAPSHOTS_PRUNED\x10PB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -1250,7 +1250,9 @@ type ManageSharePreviewRequest struct {
 	// For a backup: its copy is to be on an off-site host.
 	Offsite bool `protobuf:"varint,430,opt,name=offsite,proto3" json:"offsite,omitempty"`
 	// With copy_host: search only this pool.
-	CopyPool      string `protobuf:"bytes,730,opt,name=copy_pool,json=copyPool,proto3" json:"copy_pool,omitempty"`
+	CopyPool string `protobuf:"bytes,730,opt,name=copy_pool,json=copyPool,proto3" json:"copy_pool,omitempty"`
+	// An off-site host, as HOST or HOST#POOL, for ManagePreview.offers.
+	OffersHost    string `protobuf:"bytes,700,opt,name=offers_host,json=offersHost,proto3" json:"offers_host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1355,11 +1357,19 @@ func (x *ManageSharePreviewRequest) GetCopyPool() string {
 	return ""
 }
 
+func (x *ManageSharePreviewRequest) GetOffersHost() string {
+	if x != nil {
+		return x.OffersHost
+	}
+	return ""
+}
+
 type ManageReplicaPreviewRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	ShareId  string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	OnlyHost string                 `protobuf:"bytes,2,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
-	// If empty, the dataset with the place and the name that a new copy would get. only_host is then optional.
+	// If empty, the dataset with the place and the name that a new copy would get. only_host is then optional. For an
+	// off-site host the answer then has only ManagePreview.offers.
 	FromDataset string `protobuf:"bytes,3,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
 	// See ManageSharePreviewRequest.max_wait.
 	MaxWait *durationpb.Duration `protobuf:"bytes,4,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
@@ -1497,7 +1507,9 @@ type ManagePreview struct {
 	// For a secondary: how replication from the active replica would continue.
 	Base *BaseFinding `protobuf:"bytes,4,opt,name=base,proto3" json:"base,omitempty"`
 	// The copy that copy_host has; unset if it has none.
-	Copy          *ManageFinding `protobuf:"bytes,240,opt,name=copy,proto3" json:"copy,omitempty"`
+	Copy *ManageFinding `protobuf:"bytes,240,opt,name=copy,proto3" json:"copy,omitempty"`
+	// For a copy on an off-site host that has offers, or that cannot be asked.
+	Offers        *OfferPlan `protobuf:"bytes,700,opt,name=offers,proto3" json:"offers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1563,6 +1575,13 @@ func (x *ManagePreview) GetBase() *BaseFinding {
 func (x *ManagePreview) GetCopy() *ManageFinding {
 	if x != nil {
 		return x.Copy
+	}
+	return nil
+}
+
+func (x *ManagePreview) GetOffers() *OfferPlan {
+	if x != nil {
+		return x.Offers
 	}
 	return nil
 }
@@ -8345,7 +8364,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe4\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\x04\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
 	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
@@ -8358,7 +8377,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\town_paths\x18\xc2\x02 \x01(\bR\bownPaths\x12\x1c\n" +
 	"\tkeep_copy\x18\xde\x02 \x01(\tR\bkeepCopy\x12\x19\n" +
 	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x12\x1c\n" +
-	"\tcopy_pool\x18\xda\x05 \x01(\tR\bcopyPool\x1a<\n" +
+	"\tcopy_pool\x18\xda\x05 \x01(\tR\bcopyPool\x12 \n" +
+	"\voffers_host\x18\xbc\x05 \x01(\tR\n" +
+	"offersHost\x1a<\n" +
 	"\x0eTypeSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdc\x01\n" +
@@ -8370,13 +8391,14 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x11availability_zone\x18\xda\x05 \x01(\tR\x10availabilityZone\"a\n" +
 	"\x11EncryptionPreview\x126\n" +
 	"\vunencrypted\x18\x01 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x12\x14\n" +
-	"\x05below\x18\x02 \x01(\tR\x05below\"\xc6\x01\n" +
+	"\x05below\x18\x02 \x01(\tR\x05below\"\xf3\x01\n" +
 	"\rManagePreview\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xdf\x04\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\x12+\n" +
+	"\x06offers\x18\xbc\x05 \x01(\v2\x12.tarn.v1.OfferPlanR\x06offers\"\xdf\x04\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -9269,42 +9291,43 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(Unencrypted)(0),                      // 128: tarn.v1.Unencrypted
 	(*ManageFinding)(nil),                 // 129: tarn.v1.ManageFinding
 	(*BaseFinding)(nil),                   // 130: tarn.v1.BaseFinding
-	(*ClientAccess)(nil),                  // 131: tarn.v1.ClientAccess
-	(*Share)(nil),                         // 132: tarn.v1.Share
-	(*AccessRule)(nil),                    // 133: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 134: tarn.v1.Replica
-	(*AccessPlan)(nil),                    // 135: tarn.v1.AccessPlan
-	(*ForeignExport)(nil),                 // 136: tarn.v1.ForeignExport
-	(Status)(0),                           // 137: tarn.v1.Status
-	(*FieldViolation)(nil),                // 138: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 139: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 140: tarn.v1.ExportLocation
-	(*Offsite)(nil),                       // 141: tarn.v1.Offsite
-	(*RecoveryGoal)(nil),                  // 142: tarn.v1.RecoveryGoal
-	(*Consent)(nil),                       // 143: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 144: tarn.v1.OwnerSilent
-	(*BindMount)(nil),                     // 145: tarn.v1.BindMount
-	(*Promotion)(nil),                     // 146: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 147: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 148: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 149: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 150: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 151: tarn.v1.LockAction
-	(*Lock)(nil),                          // 152: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 153: tarn.v1.UserMessage
-	(*Host)(nil),                          // 154: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 155: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 156: tarn.v1.HistoryState
-	(*HeldOrder)(nil),                     // 157: tarn.v1.HeldOrder
-	(*DivergentCopy)(nil),                 // 158: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 159: tarn.v1.UnknownReplica
-	(*Reservations)(nil),                  // 160: tarn.v1.Reservations
-	(*RecordedDataset)(nil),               // 161: tarn.v1.RecordedDataset
-	(*QuotaUsage)(nil),                    // 162: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 163: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 164: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 165: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 166: tarn.v1.DivergentDetail
+	(*OfferPlan)(nil),                     // 131: tarn.v1.OfferPlan
+	(*ClientAccess)(nil),                  // 132: tarn.v1.ClientAccess
+	(*Share)(nil),                         // 133: tarn.v1.Share
+	(*AccessRule)(nil),                    // 134: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 135: tarn.v1.Replica
+	(*AccessPlan)(nil),                    // 136: tarn.v1.AccessPlan
+	(*ForeignExport)(nil),                 // 137: tarn.v1.ForeignExport
+	(Status)(0),                           // 138: tarn.v1.Status
+	(*FieldViolation)(nil),                // 139: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 140: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 141: tarn.v1.ExportLocation
+	(*Offsite)(nil),                       // 142: tarn.v1.Offsite
+	(*RecoveryGoal)(nil),                  // 143: tarn.v1.RecoveryGoal
+	(*Consent)(nil),                       // 144: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 145: tarn.v1.OwnerSilent
+	(*BindMount)(nil),                     // 146: tarn.v1.BindMount
+	(*Promotion)(nil),                     // 147: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 148: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 149: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 150: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 151: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 152: tarn.v1.LockAction
+	(*Lock)(nil),                          // 153: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 154: tarn.v1.UserMessage
+	(*Host)(nil),                          // 155: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 156: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 157: tarn.v1.HistoryState
+	(*HeldOrder)(nil),                     // 158: tarn.v1.HeldOrder
+	(*DivergentCopy)(nil),                 // 159: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 160: tarn.v1.UnknownReplica
+	(*Reservations)(nil),                  // 161: tarn.v1.Reservations
+	(*RecordedDataset)(nil),               // 162: tarn.v1.RecordedDataset
+	(*QuotaUsage)(nil),                    // 163: tarn.v1.QuotaUsage
+	(*CheckRecoveryRequest)(nil),          // 164: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 165: tarn.v1.QuotaLimits
+	(*CheckRecoveryResponse)(nil),         // 166: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 167: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -9327,307 +9350,308 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	129, // 17: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
 	130, // 18: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
 	129, // 19: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	127, // 20: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	131, // 21: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
-	20,  // 22: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	22,  // 23: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	132, // 24: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	133, // 25: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	134, // 26: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	19,  // 27: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	135, // 28: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
-	136, // 29: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
-	106, // 30: tarn.v1.ReplicatePlan.tight_source:type_name -> tarn.v1.TightPool
-	106, // 31: tarn.v1.ReplicatePlan.tight_copy:type_name -> tarn.v1.TightPool
-	0,   // 32: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	137, // 33: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	114, // 34: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	132, // 35: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	26,  // 36: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
-	1,   // 37: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
-	115, // 38: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	132, // 39: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	30,  // 40: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	31,  // 41: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	138, // 42: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	32,  // 43: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 44: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	30,  // 45: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	124, // 46: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	116, // 47: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	137, // 48: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	139, // 49: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	140, // 50: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	117, // 51: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	141, // 52: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
-	141, // 53: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
-	124, // 54: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
-	50,  // 55: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
-	53,  // 56: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
-	2,   // 57: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
-	3,   // 58: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
-	124, // 59: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
-	118, // 60: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
-	124, // 61: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
-	52,  // 62: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
-	51,  // 63: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
-	124, // 64: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
-	142, // 65: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
-	4,   // 66: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
-	124, // 67: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
-	0,   // 68: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	139, // 69: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	137, // 70: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	134, // 71: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	143, // 72: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	127, // 73: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	134, // 74: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	144, // 75: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	143, // 76: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	145, // 77: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
-	0,   // 78: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 79: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	146, // 80: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	119, // 81: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	124, // 82: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	120, // 83: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 84: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	137, // 85: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	147, // 86: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	148, // 87: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 88: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	149, // 89: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	150, // 90: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	121, // 91: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	151, // 92: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	151, // 93: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 94: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	152, // 95: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	151, // 96: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 97: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	133, // 98: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	150, // 99: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	148, // 100: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	122, // 101: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 102: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	153, // 103: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	127, // 104: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	89,  // 105: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	124, // 106: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	132, // 107: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	134, // 108: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	147, // 109: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	153, // 110: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	154, // 111: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	127, // 112: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	92,  // 113: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	127, // 114: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
-	139, // 115: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	155, // 116: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	124, // 117: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	127, // 118: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	156, // 119: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	95,  // 120: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	157, // 121: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
-	0,   // 122: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	158, // 123: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 124: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	159, // 125: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	127, // 126: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	160, // 127: tarn.v1.TightPool.reservations:type_name -> tarn.v1.Reservations
-	161, // 128: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
-	162, // 129: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	7,   // 130: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	6,   // 131: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	8,   // 132: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	10,  // 133: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	6,   // 134: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	11,  // 135: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	12,  // 136: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	13,  // 137: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	13,  // 138: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	33,  // 139: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	33,  // 140: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	14,  // 141: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	6,   // 142: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	24,  // 143: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	27,  // 144: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	28,  // 145: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	35,  // 146: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	36,  // 147: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	6,   // 148: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	37,  // 149: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	38,  // 150: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	38,  // 151: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	40,  // 152: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	41,  // 153: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	15,  // 154: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	16,  // 155: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	14,  // 156: tarn.v1.ShareService.PreviewShareEncryption:input_type -> tarn.v1.CreateShareRequest
-	20,  // 157: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	23,  // 158: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	42,  // 159: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	39,  // 160: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	6,   // 161: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	90,  // 162: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	93,  // 163: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	45,  // 164: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	6,   // 165: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	55,  // 166: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	57,  // 167: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	6,   // 168: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	57,  // 169: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
-	60,  // 170: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	61,  // 171: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	63,  // 172: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	6,   // 173: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	42,  // 174: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	43,  // 175: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	64,  // 176: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	45,  // 177: tarn.v1.ReplicaService.PreviewReplicaEncryption:input_type -> tarn.v1.CreateReplicaRequest
-	17,  // 178: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	65,  // 179: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	40,  // 180: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	41,  // 181: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	54,  // 182: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	46,  // 183: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
-	47,  // 184: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
-	48,  // 185: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
-	104, // 186: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	163, // 187: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	6,   // 188: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	96,  // 189: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	102, // 190: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	103, // 191: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	98,  // 192: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	100, // 193: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	100, // 194: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	101, // 195: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	66,  // 196: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	6,   // 197: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	69,  // 198: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	71,  // 199: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	72,  // 200: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	67,  // 201: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	68,  // 202: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	42,  // 203: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	6,   // 204: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	73,  // 205: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	75,  // 206: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	6,   // 207: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	80,  // 208: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	82,  // 209: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	6,   // 210: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	76,  // 211: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	6,   // 212: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	77,  // 213: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	79,  // 214: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	6,   // 215: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	83,  // 216: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	164, // 217: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	83,  // 218: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	6,   // 219: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	85,  // 220: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	6,   // 221: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	87,  // 222: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	123, // 223: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	123, // 224: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	9,   // 225: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	123, // 226: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	5,   // 227: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	123, // 228: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	123, // 229: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	123, // 230: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	123, // 231: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	34,  // 232: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	34,  // 233: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	132, // 234: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	132, // 235: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	25,  // 236: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	132, // 237: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	29,  // 238: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	5,   // 239: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	132, // 240: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	132, // 241: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	132, // 242: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	132, // 243: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	132, // 244: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	132, // 245: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	132, // 246: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	132, // 247: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	19,  // 248: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	18,  // 249: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
-	21,  // 250: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	132, // 251: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	132, // 252: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	132, // 253: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	44,  // 254: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	91,  // 255: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	94,  // 256: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	134, // 257: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	134, // 258: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	56,  // 259: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	58,  // 260: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	59,  // 261: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	5,   // 262: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
-	146, // 263: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	62,  // 264: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	134, // 265: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	134, // 266: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	134, // 267: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	134, // 268: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	5,   // 269: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	18,  // 270: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
-	19,  // 271: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	134, // 272: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	134, // 273: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	134, // 274: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	134, // 275: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	134, // 276: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	134, // 277: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	49,  // 278: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	105, // 279: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	165, // 280: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	44,  // 281: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	97,  // 282: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	166, // 283: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	158, // 284: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	99,  // 285: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	134, // 286: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	132, // 287: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	159, // 288: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	147, // 289: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	147, // 290: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	70,  // 291: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	147, // 292: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	5,   // 293: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	147, // 294: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	147, // 295: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	147, // 296: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	149, // 297: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	74,  // 298: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	133, // 299: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	133, // 300: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	81,  // 301: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	133, // 302: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	5,   // 303: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	152, // 304: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	152, // 305: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	78,  // 306: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	152, // 307: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	5,   // 308: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	84,  // 309: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	84,  // 310: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	5,   // 311: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	153, // 312: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	86,  // 313: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	5,   // 314: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	88,  // 315: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	223, // [223:316] is the sub-list for method output_type
-	130, // [130:223] is the sub-list for method input_type
-	130, // [130:130] is the sub-list for extension type_name
-	130, // [130:130] is the sub-list for extension extendee
-	0,   // [0:130] is the sub-list for field type_name
+	131, // 20: tarn.v1.ManagePreview.offers:type_name -> tarn.v1.OfferPlan
+	127, // 21: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	132, // 22: tarn.v1.ReplicateDatasetRequest.access:type_name -> tarn.v1.ClientAccess
+	20,  // 23: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	22,  // 24: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	133, // 25: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	134, // 26: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	135, // 27: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	19,  // 28: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	136, // 29: tarn.v1.ReplicatePlan.access:type_name -> tarn.v1.AccessPlan
+	137, // 30: tarn.v1.ReplicatePlan.copy_nfs4_root:type_name -> tarn.v1.ForeignExport
+	106, // 31: tarn.v1.ReplicatePlan.tight_source:type_name -> tarn.v1.TightPool
+	106, // 32: tarn.v1.ReplicatePlan.tight_copy:type_name -> tarn.v1.TightPool
+	0,   // 33: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 34: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	114, // 35: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	133, // 36: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	26,  // 37: tarn.v1.ListSharesResponse.conditions:type_name -> tarn.v1.ConditionCount
+	1,   // 38: tarn.v1.ConditionCount.condition:type_name -> tarn.v1.Condition
+	115, // 39: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	133, // 40: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	30,  // 41: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	31,  // 42: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	139, // 43: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	32,  // 44: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 45: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	30,  // 46: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	124, // 47: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	116, // 48: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	138, // 49: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	140, // 50: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	141, // 51: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	117, // 52: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	142, // 53: tarn.v1.CreateReplicaRequest.offsite:type_name -> tarn.v1.Offsite
+	142, // 54: tarn.v1.SetReplicaOffsiteRequest.offsite:type_name -> tarn.v1.Offsite
+	124, // 55: tarn.v1.RecoverSharesRequest.at:type_name -> google.protobuf.Timestamp
+	50,  // 56: tarn.v1.Recovery.shares:type_name -> tarn.v1.RecoveredShare
+	53,  // 57: tarn.v1.Recovery.left:type_name -> tarn.v1.LeftCopy
+	2,   // 58: tarn.v1.Recovery.verdict:type_name -> tarn.v1.RecoveryVerdict
+	3,   // 59: tarn.v1.RecoveredShare.kind:type_name -> tarn.v1.RecoveryKind
+	124, // 60: tarn.v1.RecoveredShare.moment:type_name -> google.protobuf.Timestamp
+	118, // 61: tarn.v1.RecoveredShare.recorded:type_name -> tarn.v1.RecoveredShare.RecordedEntry
+	124, // 62: tarn.v1.RecoveredShare.earliest:type_name -> google.protobuf.Timestamp
+	52,  // 63: tarn.v1.RecoveredShare.rows:type_name -> tarn.v1.RecoveredDataset
+	51,  // 64: tarn.v1.RecoveredShare.newer_copies:type_name -> tarn.v1.NewerCopy
+	124, // 65: tarn.v1.NewerCopy.newest_at:type_name -> google.protobuf.Timestamp
+	143, // 66: tarn.v1.RecoveredDataset.state:type_name -> tarn.v1.RecoveryGoal
+	4,   // 67: tarn.v1.LeftCopy.reason:type_name -> tarn.v1.LeftReason
+	124, // 68: tarn.v1.LeftCopy.newest_at:type_name -> google.protobuf.Timestamp
+	0,   // 69: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	140, // 70: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	138, // 71: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	135, // 72: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	144, // 73: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	127, // 74: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	135, // 75: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	145, // 76: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	144, // 77: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	146, // 78: tarn.v1.PromotionPreview.missing_binds:type_name -> tarn.v1.BindMount
+	0,   // 79: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 80: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	147, // 81: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	119, // 82: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	124, // 83: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	120, // 84: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 85: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	138, // 86: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	148, // 87: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	149, // 88: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 89: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	150, // 90: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	151, // 91: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	121, // 92: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	152, // 93: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	152, // 94: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 95: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	153, // 96: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	152, // 97: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 98: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	134, // 99: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	151, // 100: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	149, // 101: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	122, // 102: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 103: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	154, // 104: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	127, // 105: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	89,  // 106: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	124, // 107: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	133, // 108: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	135, // 109: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	148, // 110: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	154, // 111: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	155, // 112: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	127, // 113: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	92,  // 114: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	127, // 115: tarn.v1.ShareRetention.grace:type_name -> google.protobuf.Duration
+	140, // 116: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	156, // 117: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	124, // 118: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	127, // 119: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	157, // 120: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	95,  // 121: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	158, // 122: tarn.v1.ShareHistory.held_orders:type_name -> tarn.v1.HeldOrder
+	0,   // 123: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	159, // 124: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 125: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	160, // 126: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	127, // 127: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	161, // 128: tarn.v1.TightPool.reservations:type_name -> tarn.v1.Reservations
+	162, // 129: tarn.v1.RecoveredShare.RecordedEntry.value:type_name -> tarn.v1.RecordedDataset
+	163, // 130: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	7,   // 131: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	6,   // 132: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	8,   // 133: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	10,  // 134: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	6,   // 135: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	11,  // 136: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	12,  // 137: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	13,  // 138: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	13,  // 139: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	33,  // 140: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	33,  // 141: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	14,  // 142: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	6,   // 143: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	24,  // 144: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	27,  // 145: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	28,  // 146: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	35,  // 147: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	36,  // 148: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	6,   // 149: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	37,  // 150: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	38,  // 151: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	38,  // 152: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	40,  // 153: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	41,  // 154: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	15,  // 155: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	16,  // 156: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	14,  // 157: tarn.v1.ShareService.PreviewShareEncryption:input_type -> tarn.v1.CreateShareRequest
+	20,  // 158: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	23,  // 159: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	42,  // 160: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	39,  // 161: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	6,   // 162: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	90,  // 163: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	93,  // 164: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	45,  // 165: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	6,   // 166: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	55,  // 167: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	57,  // 168: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	6,   // 169: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	57,  // 170: tarn.v1.ReplicaService.CheckPromotion:input_type -> tarn.v1.PromoteReplicaRequest
+	60,  // 171: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	61,  // 172: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	63,  // 173: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	6,   // 174: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	42,  // 175: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	43,  // 176: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	64,  // 177: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	45,  // 178: tarn.v1.ReplicaService.PreviewReplicaEncryption:input_type -> tarn.v1.CreateReplicaRequest
+	17,  // 179: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	65,  // 180: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	40,  // 181: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	41,  // 182: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	54,  // 183: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	46,  // 184: tarn.v1.ReplicaService.SetReplicaOffsite:input_type -> tarn.v1.SetReplicaOffsiteRequest
+	47,  // 185: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
+	48,  // 186: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
+	104, // 187: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
+	164, // 188: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 189: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	96,  // 190: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	102, // 191: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	103, // 192: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	98,  // 193: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	100, // 194: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 195: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	101, // 196: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	66,  // 197: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 198: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	69,  // 199: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	71,  // 200: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	72,  // 201: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	67,  // 202: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	68,  // 203: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	42,  // 204: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 205: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	73,  // 206: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	75,  // 207: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 208: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	80,  // 209: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	82,  // 210: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 211: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	76,  // 212: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 213: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	77,  // 214: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	79,  // 215: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 216: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	83,  // 217: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	165, // 218: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	83,  // 219: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 220: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	85,  // 221: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 222: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	87,  // 223: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	123, // 224: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	123, // 225: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 226: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	123, // 227: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 228: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	123, // 229: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	123, // 230: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	123, // 231: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	123, // 232: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	34,  // 233: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	34,  // 234: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	133, // 235: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	133, // 236: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	25,  // 237: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	133, // 238: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	29,  // 239: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 240: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	133, // 241: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	133, // 242: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	133, // 243: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	133, // 244: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	133, // 245: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	133, // 246: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	133, // 247: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	133, // 248: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	19,  // 249: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	18,  // 250: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
+	21,  // 251: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	133, // 252: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	133, // 253: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	133, // 254: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	44,  // 255: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	91,  // 256: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	94,  // 257: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	135, // 258: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	135, // 259: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	56,  // 260: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	58,  // 261: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	59,  // 262: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 263: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	147, // 264: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	62,  // 265: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	135, // 266: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	135, // 267: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	135, // 268: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	135, // 269: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 270: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 271: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
+	19,  // 272: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	135, // 273: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	135, // 274: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	135, // 275: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	135, // 276: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	135, // 277: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	135, // 278: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	49,  // 279: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	105, // 280: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	166, // 281: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	44,  // 282: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	97,  // 283: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	167, // 284: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	159, // 285: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	99,  // 286: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	135, // 287: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	133, // 288: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	160, // 289: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	148, // 290: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	148, // 291: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	70,  // 292: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	148, // 293: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 294: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	148, // 295: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	148, // 296: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	148, // 297: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	150, // 298: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	74,  // 299: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	134, // 300: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	134, // 301: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	81,  // 302: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	134, // 303: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 304: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	153, // 305: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	153, // 306: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	78,  // 307: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	153, // 308: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 309: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	84,  // 310: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	84,  // 311: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 312: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	154, // 313: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	86,  // 314: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 315: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	88,  // 316: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	224, // [224:317] is the sub-list for method output_type
+	131, // [131:224] is the sub-list for method input_type
+	131, // [131:131] is the sub-list for extension type_name
+	131, // [131:131] is the sub-list for extension extendee
+	0,   // [0:131] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }

@@ -6575,7 +6575,9 @@ type DivergentCopy struct {
 	// The group to which its share belongs, or belonged.
 	GroupId string `protobuf:"bytes,362,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// It is of a backup.
-	Backup        bool `protobuf:"varint,450,opt,name=backup,proto3" json:"backup,omitempty"`
+	Backup bool `protobuf:"varint,450,opt,name=backup,proto3" json:"backup,omitempty"`
+	// It has forked because another program destroyed tarn's snapshots of the active replica.
+	Pruned        bool `protobuf:"varint,700,opt,name=pruned,proto3" json:"pruned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6718,6 +6720,13 @@ func (x *DivergentCopy) GetGroupId() string {
 func (x *DivergentCopy) GetBackup() bool {
 	if x != nil {
 		return x.Backup
+	}
+	return false
+}
+
+func (x *DivergentCopy) GetPruned() bool {
+	if x != nil {
+		return x.Pruned
 	}
 	return false
 }
@@ -7644,6 +7653,79 @@ func (x *SnapshotNeed) GetDataset() string {
 	return ""
 }
 
+// OfferPlan says which datasets continue from those that root on an off-site host has offered.
+type OfferPlan struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The former name of the offer, by dataset.
+	Continued map[string]string `protobuf:"bytes,1,rep,name=continued,proto3" json:"continued,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The datasets that are sent whole.
+	SentAgain []string `protobuf:"bytes,2,rep,name=sent_again,json=sentAgain,proto3" json:"sent_again,omitempty"`
+	// The former names of the offers that fit no dataset.
+	Unused []string `protobuf:"bytes,3,rep,name=unused,proto3" json:"unused,omitempty"`
+	// Why the off-site host could not be asked. The other fields are then empty.
+	Unknown       string `protobuf:"bytes,4,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferPlan) Reset() {
+	*x = OfferPlan{}
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferPlan) ProtoMessage() {}
+
+func (x *OfferPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferPlan.ProtoReflect.Descriptor instead.
+func (*OfferPlan) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *OfferPlan) GetContinued() map[string]string {
+	if x != nil {
+		return x.Continued
+	}
+	return nil
+}
+
+func (x *OfferPlan) GetSentAgain() []string {
+	if x != nil {
+		return x.SentAgain
+	}
+	return nil
+}
+
+func (x *OfferPlan) GetUnused() []string {
+	if x != nil {
+		return x.Unused
+	}
+	return nil
+}
+
+func (x *OfferPlan) GetUnknown() string {
+	if x != nil {
+		return x.Unknown
+	}
+	return ""
+}
+
 // BaseFinding describes how replication from a source to an existing copy would continue.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7662,7 +7744,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7674,7 +7756,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7687,7 +7769,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -7748,7 +7830,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7760,7 +7842,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7773,7 +7855,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -7900,7 +7982,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7912,7 +7994,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7925,7 +8007,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Snapshot) GetId() string {
@@ -8111,7 +8193,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8123,7 +8205,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8136,7 +8218,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -8240,7 +8322,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8252,7 +8334,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8265,7 +8347,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AccessRule) GetId() string {
@@ -8379,7 +8461,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8391,7 +8473,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8404,7 +8486,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -8438,7 +8520,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8450,7 +8532,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8463,7 +8545,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -8494,7 +8576,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8506,7 +8588,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8519,7 +8601,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -8623,7 +8705,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8635,7 +8717,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8648,7 +8730,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Host) GetId() string {
@@ -8930,7 +9012,7 @@ type SignOfLife struct {
 
 func (x *SignOfLife) Reset() {
 	*x = SignOfLife{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8942,7 +9024,7 @@ func (x *SignOfLife) String() string {
 func (*SignOfLife) ProtoMessage() {}
 
 func (x *SignOfLife) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8955,7 +9037,7 @@ func (x *SignOfLife) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOfLife.ProtoReflect.Descriptor instead.
 func (*SignOfLife) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SignOfLife) GetName() string {
@@ -8988,7 +9070,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9000,7 +9082,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9013,7 +9095,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -9052,7 +9134,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9064,7 +9146,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9159,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -9147,7 +9229,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9159,7 +9241,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9172,7 +9254,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Pool) GetName() string {
@@ -9313,7 +9395,7 @@ type Reservations struct {
 
 func (x *Reservations) Reset() {
 	*x = Reservations{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9325,7 +9407,7 @@ func (x *Reservations) String() string {
 func (*Reservations) ProtoMessage() {}
 
 func (x *Reservations) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9338,7 +9420,7 @@ func (x *Reservations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservations.ProtoReflect.Descriptor instead.
 func (*Reservations) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Reservations) GetUnusedBytes() int64 {
@@ -9367,7 +9449,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9379,7 +9461,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9392,7 +9474,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Reservation) GetDataset() string {
@@ -9427,7 +9509,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9439,7 +9521,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9452,7 +9534,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -9496,7 +9578,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9508,7 +9590,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9521,7 +9603,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -9576,7 +9658,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9588,7 +9670,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9601,7 +9683,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -9645,7 +9727,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9657,7 +9739,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +9752,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UserMessage) GetId() string {
@@ -9782,7 +9864,7 @@ type DiscardedRecord struct {
 
 func (x *DiscardedRecord) Reset() {
 	*x = DiscardedRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9794,7 +9876,7 @@ func (x *DiscardedRecord) String() string {
 func (*DiscardedRecord) ProtoMessage() {}
 
 func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9807,7 +9889,7 @@ func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedRecord.ProtoReflect.Descriptor instead.
 func (*DiscardedRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DiscardedRecord) GetServer() string {
@@ -9857,7 +9939,7 @@ type DiscardedKeep struct {
 
 func (x *DiscardedKeep) Reset() {
 	*x = DiscardedKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9869,7 +9951,7 @@ func (x *DiscardedKeep) String() string {
 func (*DiscardedKeep) ProtoMessage() {}
 
 func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9882,7 +9964,7 @@ func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedKeep.ProtoReflect.Descriptor instead.
 func (*DiscardedKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DiscardedKeep) GetReplicaId() string {
@@ -9910,7 +9992,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9922,7 +10004,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9935,7 +10017,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -9964,7 +10046,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9976,7 +10058,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9989,7 +10071,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -10022,7 +10104,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10034,7 +10116,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10047,7 +10129,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -10074,7 +10156,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10086,7 +10168,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10099,7 +10181,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -10164,7 +10246,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10176,7 +10258,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10189,7 +10271,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -10219,7 +10301,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10231,7 +10313,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10244,7 +10326,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -10281,7 +10363,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10293,7 +10375,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10306,7 +10388,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -10375,7 +10457,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10387,7 +10469,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10400,7 +10482,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -10545,7 +10627,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10557,7 +10639,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10570,7 +10652,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -10628,7 +10710,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10640,7 +10722,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10653,7 +10735,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *User) GetId() string {
@@ -10770,7 +10852,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10782,7 +10864,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10795,7 +10877,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Lock) GetId() string {
@@ -10881,7 +10963,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +10975,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10906,7 +10988,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -10945,7 +11027,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10957,7 +11039,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10970,7 +11052,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -11040,7 +11122,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11052,7 +11134,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11065,7 +11147,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -11183,7 +11265,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11195,7 +11277,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11208,7 +11290,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -11235,7 +11317,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11247,7 +11329,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11260,7 +11342,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NextStep) GetText() string {
@@ -11288,7 +11370,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11300,7 +11382,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11313,7 +11395,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -11359,7 +11441,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11371,7 +11453,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11384,7 +11466,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -11448,7 +11530,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11460,7 +11542,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11473,7 +11555,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -11610,7 +11692,7 @@ type LeftOutDataset struct {
 
 func (x *LeftOutDataset) Reset() {
 	*x = LeftOutDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11622,7 +11704,7 @@ func (x *LeftOutDataset) String() string {
 func (*LeftOutDataset) ProtoMessage() {}
 
 func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11635,7 +11717,7 @@ func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
 func (*LeftOutDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *LeftOutDataset) GetDataset() string {
@@ -11679,7 +11761,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11691,7 +11773,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11704,7 +11786,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -11759,7 +11841,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11771,7 +11853,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11784,7 +11866,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -11869,7 +11951,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11881,7 +11963,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11894,7 +11976,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -11923,7 +12005,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11935,7 +12017,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11948,7 +12030,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -11988,7 +12070,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12000,7 +12082,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12013,7 +12095,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -12105,7 +12187,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12117,7 +12199,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12130,7 +12212,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -12199,7 +12281,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12211,7 +12293,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12224,7 +12306,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -12280,7 +12362,7 @@ type MemberStay struct {
 
 func (x *MemberStay) Reset() {
 	*x = MemberStay{}
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12292,7 +12374,7 @@ func (x *MemberStay) String() string {
 func (*MemberStay) ProtoMessage() {}
 
 func (x *MemberStay) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12305,7 +12387,7 @@ func (x *MemberStay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
 func (*MemberStay) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *MemberStay) GetMember() string {
@@ -12357,7 +12439,7 @@ type CheckRecoveryRequest struct {
 
 func (x *CheckRecoveryRequest) Reset() {
 	*x = CheckRecoveryRequest{}
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12369,7 +12451,7 @@ func (x *CheckRecoveryRequest) String() string {
 func (*CheckRecoveryRequest) ProtoMessage() {}
 
 func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12382,7 +12464,7 @@ func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CheckRecoveryRequest) GetHost() string {
@@ -12417,7 +12499,7 @@ type ExpectedState struct {
 
 func (x *ExpectedState) Reset() {
 	*x = ExpectedState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12429,7 +12511,7 @@ func (x *ExpectedState) String() string {
 func (*ExpectedState) ProtoMessage() {}
 
 func (x *ExpectedState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12442,7 +12524,7 @@ func (x *ExpectedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
 func (*ExpectedState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ExpectedState) GetDataset() string {
@@ -12469,7 +12551,7 @@ type CheckRecoveryResponse struct {
 
 func (x *CheckRecoveryResponse) Reset() {
 	*x = CheckRecoveryResponse{}
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12481,7 +12563,7 @@ func (x *CheckRecoveryResponse) String() string {
 func (*CheckRecoveryResponse) ProtoMessage() {}
 
 func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12494,7 +12576,7 @@ func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CheckRecoveryResponse) GetMissing() []string {
@@ -12521,7 +12603,7 @@ type PoolIntegrity struct {
 
 func (x *PoolIntegrity) Reset() {
 	*x = PoolIntegrity{}
-	mi := &file_tarn_v1_types_proto_msgTypes[94]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12533,7 +12615,7 @@ func (x *PoolIntegrity) String() string {
 func (*PoolIntegrity) ProtoMessage() {}
 
 func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[94]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12546,7 +12628,7 @@ func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
 func (*PoolIntegrity) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *PoolIntegrity) GetPool() string {
@@ -12597,7 +12679,7 @@ type OverdueBackup struct {
 
 func (x *OverdueBackup) Reset() {
 	*x = OverdueBackup{}
-	mi := &file_tarn_v1_types_proto_msgTypes[95]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12609,7 +12691,7 @@ func (x *OverdueBackup) String() string {
 func (*OverdueBackup) ProtoMessage() {}
 
 func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[95]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12622,7 +12704,7 @@ func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
 func (*OverdueBackup) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
@@ -12651,7 +12733,7 @@ type RemovalCheck struct {
 
 func (x *RemovalCheck) Reset() {
 	*x = RemovalCheck{}
-	mi := &file_tarn_v1_types_proto_msgTypes[96]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12663,7 +12745,7 @@ func (x *RemovalCheck) String() string {
 func (*RemovalCheck) ProtoMessage() {}
 
 func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[96]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12676,7 +12758,7 @@ func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
 func (*RemovalCheck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RemovalCheck) GetChallenge() uint64 {
@@ -12705,7 +12787,7 @@ type Pin struct {
 
 func (x *Pin) Reset() {
 	*x = Pin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[97]
+	mi := &file_tarn_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12717,7 +12799,7 @@ func (x *Pin) String() string {
 func (*Pin) ProtoMessage() {}
 
 func (x *Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[97]
+	mi := &file_tarn_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12730,7 +12812,7 @@ func (x *Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pin.ProtoReflect.Descriptor instead.
 func (*Pin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Pin) GetGuid() uint64 {
@@ -12764,7 +12846,7 @@ type QueuedPromotion struct {
 
 func (x *QueuedPromotion) Reset() {
 	*x = QueuedPromotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[98]
+	mi := &file_tarn_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12776,7 +12858,7 @@ func (x *QueuedPromotion) String() string {
 func (*QueuedPromotion) ProtoMessage() {}
 
 func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[98]
+	mi := &file_tarn_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12789,7 +12871,7 @@ func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
 func (*QueuedPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *QueuedPromotion) GetOpId() string {
@@ -12845,7 +12927,7 @@ type Pledging struct {
 
 func (x *Pledging) Reset() {
 	*x = Pledging{}
-	mi := &file_tarn_v1_types_proto_msgTypes[99]
+	mi := &file_tarn_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12857,7 +12939,7 @@ func (x *Pledging) String() string {
 func (*Pledging) ProtoMessage() {}
 
 func (x *Pledging) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[99]
+	mi := &file_tarn_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12870,7 +12952,7 @@ func (x *Pledging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
 func (*Pledging) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Pledging) GetVersion() string {
@@ -12914,7 +12996,7 @@ type DiskTrouble struct {
 
 func (x *DiskTrouble) Reset() {
 	*x = DiskTrouble{}
-	mi := &file_tarn_v1_types_proto_msgTypes[100]
+	mi := &file_tarn_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12926,7 +13008,7 @@ func (x *DiskTrouble) String() string {
 func (*DiskTrouble) ProtoMessage() {}
 
 func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[100]
+	mi := &file_tarn_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12939,7 +13021,7 @@ func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
 func (*DiskTrouble) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *DiskTrouble) GetFault() DiskFault {
@@ -13445,7 +13527,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"freedBytes\x12:\n" +
 	"\vlast_run_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tlastRunAt\x12\x19\n" +
 	"\amembers\x18\xde\x02 \x01(\x05R\amembers\x12*\n" +
-	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\x88\x04\n" +
+	"\x10member_snapshots\x18\xdf\x02 \x01(\x05R\x0fmemberSnapshots\"\xa1\x04\n" +
 	"\rDivergentCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
@@ -13465,7 +13547,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0eformer_dataset\x18\xe8\x02 \x01(\tR\rformerDataset\x121\n" +
 	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
 	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\x12\x17\n" +
-	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\"\x85\x04\n" +
+	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\x12\x17\n" +
+	"\x06pruned\x18\xbc\x05 \x01(\bR\x06pruned\"\x85\x04\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -13560,7 +13643,16 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\texcept_on\x18\x02 \x03(\tR\bexceptOn\">\n" +
 	"\fSnapshotNeed\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x18\n" +
-	"\adataset\x18\x02 \x01(\tR\adataset\"\xb6\x01\n" +
+	"\adataset\x18\x02 \x01(\tR\adataset\"\xdb\x01\n" +
+	"\tOfferPlan\x12?\n" +
+	"\tcontinued\x18\x01 \x03(\v2!.tarn.v1.OfferPlan.ContinuedEntryR\tcontinued\x12\x1d\n" +
+	"\n" +
+	"sent_again\x18\x02 \x03(\tR\tsentAgain\x12\x16\n" +
+	"\x06unused\x18\x03 \x03(\tR\x06unused\x12\x18\n" +
+	"\aunknown\x18\x04 \x01(\tR\aunknown\x1a<\n" +
+	"\x0eContinuedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -14407,7 +14499,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -14484,343 +14576,346 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*SnapshotSeries)(nil),        // 72: tarn.v1.SnapshotSeries
 	(*SyncoidSkip)(nil),           // 73: tarn.v1.SyncoidSkip
 	(*SnapshotNeed)(nil),          // 74: tarn.v1.SnapshotNeed
-	(*BaseFinding)(nil),           // 75: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 76: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 77: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 78: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 79: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 80: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 81: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 82: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 83: tarn.v1.Host
-	(*SignOfLife)(nil),            // 84: tarn.v1.SignOfLife
-	(*DrainTarget)(nil),           // 85: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 86: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 87: tarn.v1.Pool
-	(*Reservations)(nil),          // 88: tarn.v1.Reservations
-	(*Reservation)(nil),           // 89: tarn.v1.Reservation
-	(*AvailabilityZone)(nil),      // 90: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 91: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 92: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 93: tarn.v1.UserMessage
-	(*DiscardedRecord)(nil),       // 94: tarn.v1.DiscardedRecord
-	(*DiscardedKeep)(nil),         // 95: tarn.v1.DiscardedKeep
-	(*FieldViolation)(nil),        // 96: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 97: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 98: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 99: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 100: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 101: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 102: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 103: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 104: tarn.v1.AuditLink
-	(*User)(nil),                  // 105: tarn.v1.User
-	(*Lock)(nil),                  // 106: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 107: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 108: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 109: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 110: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 111: tarn.v1.NextStep
-	(*Tree)(nil),                  // 112: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 113: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 114: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 115: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 116: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 117: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 118: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 119: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 120: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 121: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 122: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 123: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 124: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 125: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 126: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 127: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 128: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 129: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 130: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 131: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 132: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 133: tarn.v1.DiskTrouble
-	nil,                           // 134: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 135: tarn.v1.Share.MetadataEntry
-	nil,                           // 136: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 137: tarn.v1.Replica.MetadataEntry
-	nil,                           // 138: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 139: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 140: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 141: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 142: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 143: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 144: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 145: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 146: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 147: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 148: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 149: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 150: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 151: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 152: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 153: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 154: tarn.v1.PlannedMove
+	(*OfferPlan)(nil),             // 75: tarn.v1.OfferPlan
+	(*BaseFinding)(nil),           // 76: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 77: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 78: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 79: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 80: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 81: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 82: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 83: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 84: tarn.v1.Host
+	(*SignOfLife)(nil),            // 85: tarn.v1.SignOfLife
+	(*DrainTarget)(nil),           // 86: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 87: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 88: tarn.v1.Pool
+	(*Reservations)(nil),          // 89: tarn.v1.Reservations
+	(*Reservation)(nil),           // 90: tarn.v1.Reservation
+	(*AvailabilityZone)(nil),      // 91: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 92: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 93: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 94: tarn.v1.UserMessage
+	(*DiscardedRecord)(nil),       // 95: tarn.v1.DiscardedRecord
+	(*DiscardedKeep)(nil),         // 96: tarn.v1.DiscardedKeep
+	(*FieldViolation)(nil),        // 97: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 98: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 99: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 100: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 101: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 102: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 103: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 104: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 105: tarn.v1.AuditLink
+	(*User)(nil),                  // 106: tarn.v1.User
+	(*Lock)(nil),                  // 107: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 108: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 109: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 110: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 111: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 112: tarn.v1.NextStep
+	(*Tree)(nil),                  // 113: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 114: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 115: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 116: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 117: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 118: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 119: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 120: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 121: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 122: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 123: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 124: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 125: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 126: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 127: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 128: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 129: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 130: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 131: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 132: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 133: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 134: tarn.v1.DiskTrouble
+	nil,                           // 135: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 136: tarn.v1.Share.MetadataEntry
+	nil,                           // 137: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 138: tarn.v1.Replica.MetadataEntry
+	nil,                           // 139: tarn.v1.OfferPlan.ContinuedEntry
+	nil,                           // 140: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 141: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 142: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 143: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 144: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 145: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 146: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 147: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 148: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 149: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 150: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 151: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 152: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 153: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 154: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 155: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 156: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	134, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	150, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	150, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	135, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	152, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	152, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	135, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	151, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	150, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	150, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	136, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	153, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	152, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	152, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	45,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	136, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	137, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	53,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
 	53,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	150, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	152, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	76,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	77,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
 	44,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	107, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	108, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
 	38,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
 	39,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	36,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	109, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	112, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	150, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	110, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	113, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	152, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	35,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	123, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	152, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	124, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	154, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
 	37,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 29: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	150, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	152, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
 	41,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	56,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
 	40,  // 33: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
-	150, // 34: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	152, // 34: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
 	42,  // 35: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	150, // 36: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	152, // 36: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 37: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 38: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 39: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	150, // 40: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	152, // 40: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 41: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 42: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 43: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
 	51,  // 44: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
 	52,  // 45: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	150, // 46: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	152, // 46: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
 	50,  // 47: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
 	48,  // 48: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
 	47,  // 49: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	150, // 50: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	152, // 50: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
 	46,  // 51: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	49,  // 52: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	26,  // 53: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	119, // 54: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	132, // 55: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	150, // 56: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	120, // 54: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	133, // 55: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	152, // 56: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
 	68,  // 57: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	150, // 58: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	150, // 59: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	150, // 60: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	152, // 58: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	152, // 59: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	152, // 60: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
 	51,  // 61: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
 	47,  // 62: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 63: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	150, // 64: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	152, // 64: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 65: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 66: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	23,  // 67: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	150, // 68: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	150, // 69: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	151, // 70: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	150, // 71: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	151, // 72: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	152, // 68: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	152, // 69: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	153, // 70: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	152, // 71: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	153, // 72: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
 	54,  // 73: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	150, // 74: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	151, // 75: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	150, // 76: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	152, // 74: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	153, // 75: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	152, // 76: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
 	52,  // 77: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
 	67,  // 78: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	53,  // 79: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
 	0,   // 80: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 81: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	150, // 82: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	150, // 83: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	150, // 84: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	137, // 85: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	76,  // 86: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	81,  // 87: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	150, // 88: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	152, // 82: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	152, // 83: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	152, // 84: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	138, // 85: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	77,  // 86: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	82,  // 87: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	152, // 88: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
 	60,  // 89: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
 	67,  // 90: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
 	58,  // 91: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	108, // 92: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	150, // 93: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	109, // 92: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	152, // 93: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
 	57,  // 94: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	117, // 95: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	118, // 95: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
 	56,  // 96: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	127, // 97: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	129, // 98: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	130, // 99: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	131, // 100: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	118, // 101: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	128, // 97: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	130, // 98: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	131, // 99: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	132, // 100: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	119, // 101: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
 	12,  // 102: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	150, // 103: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	152, // 103: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 104: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 105: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	150, // 106: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	150, // 107: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	151, // 108: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	152, // 106: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	152, // 107: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	153, // 108: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
 	59,  // 109: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	20,  // 110: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	150, // 111: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	152, // 111: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
 	60,  // 112: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	13,  // 113: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
 	41,  // 114: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	115, // 115: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	116, // 115: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
 	31,  // 116: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	151, // 117: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	151, // 118: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	153, // 117: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	153, // 118: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	14,  // 119: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	150, // 120: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	152, // 120: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
 	62,  // 121: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	150, // 122: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	152, // 122: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
 	63,  // 123: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	151, // 124: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	151, // 125: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	150, // 126: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	150, // 127: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	153, // 124: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	153, // 125: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	152, // 126: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	152, // 127: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
 	15,  // 128: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	150, // 129: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	152, // 129: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
 	64,  // 130: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	150, // 131: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	152, // 131: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
 	65,  // 132: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	150, // 133: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	150, // 134: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	152, // 133: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	152, // 134: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
 	68,  // 135: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	16,  // 136: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	150, // 137: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	152, // 137: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
 	67,  // 138: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
 	70,  // 139: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	150, // 140: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	150, // 141: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	150, // 142: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	114, // 143: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	153, // 144: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	152, // 140: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	152, // 141: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	152, // 142: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	115, // 143: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	155, // 144: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
 	72,  // 145: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
 	73,  // 146: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
 	74,  // 147: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
-	150, // 148: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	150, // 149: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	150, // 150: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 151: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	138, // 152: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	150, // 153: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	150, // 154: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	150, // 155: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 156: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 157: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 158: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	150, // 159: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	150, // 160: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 161: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	139, // 162: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	150, // 163: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	150, // 164: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 165: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	140, // 166: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	150, // 167: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	87,  // 168: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 169: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 170: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 171: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	150, // 172: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	150, // 173: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	141, // 174: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	68,  // 175: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	150, // 176: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 177: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	150, // 178: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	82,  // 179: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	150, // 180: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	86,  // 181: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	85,  // 182: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	154, // 183: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	150, // 184: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	127, // 185: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	84,  // 186: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 187: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	142, // 188: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	88,  // 189: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
-	89,  // 190: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
-	150, // 191: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	143, // 192: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	150, // 193: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	150, // 194: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	94,  // 195: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	95,  // 196: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	144, // 197: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	151, // 198: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	151, // 199: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 200: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	151, // 201: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	52,  // 202: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	84,  // 203: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	101, // 204: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	145, // 205: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	150, // 206: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	150, // 207: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	150, // 208: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	150, // 209: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	151, // 210: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	150, // 211: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 212: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	150, // 213: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	150, // 214: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	150, // 215: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 216: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	110, // 217: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 218: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	150, // 219: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 220: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	52,  // 221: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 222: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 223: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	150, // 224: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	113, // 225: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	146, // 226: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	116, // 227: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	147, // 228: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	113, // 229: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	115, // 230: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	151, // 231: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	150, // 232: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	118, // 233: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	150, // 234: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	112, // 235: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	148, // 236: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 237: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	150, // 238: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	149, // 239: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	125, // 240: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	119, // 241: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	150, // 242: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 243: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	150, // 244: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	150, // 245: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	150, // 246: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	151, // 247: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 248: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	53,  // 249: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	250, // [250:250] is the sub-list for method output_type
-	250, // [250:250] is the sub-list for method input_type
-	250, // [250:250] is the sub-list for extension type_name
-	250, // [250:250] is the sub-list for extension extendee
-	0,   // [0:250] is the sub-list for field type_name
+	139, // 148: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
+	152, // 149: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	152, // 150: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	152, // 151: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 152: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	140, // 153: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	152, // 154: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	152, // 155: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	152, // 156: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 157: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 158: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 159: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	152, // 160: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	152, // 161: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 162: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	141, // 163: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	152, // 164: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	152, // 165: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 166: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	142, // 167: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	152, // 168: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	88,  // 169: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 170: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 171: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 172: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	152, // 173: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	152, // 174: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	143, // 175: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	68,  // 176: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	152, // 177: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 178: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	152, // 179: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	83,  // 180: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	152, // 181: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	87,  // 182: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	86,  // 183: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	156, // 184: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	152, // 185: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	128, // 186: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	85,  // 187: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 188: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	144, // 189: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	89,  // 190: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	90,  // 191: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	152, // 192: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	145, // 193: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	152, // 194: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	152, // 195: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	95,  // 196: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	96,  // 197: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	146, // 198: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	153, // 199: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	153, // 200: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 201: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	153, // 202: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	52,  // 203: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	85,  // 204: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	102, // 205: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	147, // 206: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	152, // 207: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	152, // 208: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	152, // 209: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	152, // 210: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	153, // 211: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	152, // 212: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 213: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	152, // 214: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	152, // 215: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	152, // 216: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 217: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	111, // 218: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 219: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	152, // 220: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 221: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	52,  // 222: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 223: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 224: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	152, // 225: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	114, // 226: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	148, // 227: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	117, // 228: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	149, // 229: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	114, // 230: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	116, // 231: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	153, // 232: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	152, // 233: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	119, // 234: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	152, // 235: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	113, // 236: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	150, // 237: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 238: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	152, // 239: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	151, // 240: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	126, // 241: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	120, // 242: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	152, // 243: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 244: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	152, // 245: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	152, // 246: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	152, // 247: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	153, // 248: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 249: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	53,  // 250: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	251, // [251:251] is the sub-list for method output_type
+	251, // [251:251] is the sub-list for method input_type
+	251, // [251:251] is the sub-list for extension type_name
+	251, // [251:251] is the sub-list for extension extendee
+	0,   // [0:251] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -14831,14 +14926,14 @@ func file_tarn_v1_types_proto_init() {
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
 	file_tarn_v1_types_proto_msgTypes[38].OneofWrappers = []any{}
-	file_tarn_v1_types_proto_msgTypes[43].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[44].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      33,
-			NumMessages:   117,
+			NumMessages:   119,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,97 @@
+package adoption
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// Root on an off-site host offers another tool's copy by moving its datasets below the base. A new replica continues from
+// the offer that has a snapshot in common with its source. So the cluster never names a dataset there.
+
+// offeredBases is how many of an offer's newest snapshots are compared with a source.
+const offeredBases = 64
+
+// Offer is an offered dataset.
+type Offer struct {
+	Name string
+	*tarnv1.Offer
+}
+
+// ListOffers returns the offered datasets below a base dataset.
+func ListOffers(ctx context.Context, e inventory.Engine, base string) ([]zfs.Dataset, error) {
+	dir := path.Join(base, inventory.OfferedDir)
+	list, err := e.Datasets(ctx, dir)
+	if err != nil && !errors.Is(err, zfs.ErrNotExist) {
+		return nil, fmt.Errorf("list offered datasets: %w", err)
+	}
+	return slices.DeleteFunc(list, func(d zfs.Dataset) bool { return path.Dir(d.Name) != dir || d.Local(naming.MarkOffered) == "" }), nil
+}
+
+// DescribeOffers adds the snapshots to the result of ListOffers. The members of a group share one listing of them.
+func DescribeOffers(ctx context.Context, pool *inventory.Pool, offered []zfs.Dataset) (offers []Offer, err error) {
+	if len(offered) == 0 {
+		return nil, nil
+	}
+	dir := path.Dir(offered[0].Name)
+	versions, err := pool.Versions(ctx, time.Minute, dir)
+	if slices.ContainsFunc(offered, func(d zfs.Dataset) bool { return inventory.TakenUpTo(d) > 0 && versions.Of[d.Name] == nil }) {
+		versions, err = pool.Versions(ctx, inventory.Fresh, dir)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list offered snapshots: %w", err)
+	}
+	for _, d := range offered {
+		o := &tarnv1.Offer{FormerDataset: d.Local(naming.MarkOffered), Encrypted: d.Encrypted, Raw: hasOwnKey(d)}
+		guids := zfs.History(versions.Of[d.Name]).GUIDs()
+		for _, guid := range guids[:min(len(guids), offeredBases)] {
+			o.Guids = append(o.Guids, uint64(guid))
+		}
+		offers = append(offers, Offer{d.Name, o})
+	}
+	return offers, nil
+}
+
+func hasOwnKey(d zfs.Dataset) bool { return d.Encrypted && d.EncryptionRoot == d.Name }
+
+// OfferFits reports whether an offer can receive the streams of a share. poolKey is Assignment.pool_key.
+func OfferFits(o *tarnv1.Offer, raw, poolKey bool) bool {
+	return o.GetRaw() == raw && (o.GetEncrypted() || !poolKey)
+}
+
+// PlanOffers finds the offer of each source dataset. versions are those of the sources, by name.
+func PlanOffers(q *tarnv1.OfferPlanQuestion, sources []zfs.Dataset, versions map[string][]zfs.Version) *tarnv1.OfferPlan {
+	plan, used, having := &tarnv1.OfferPlan{Continued: map[string]string{}}, map[*tarnv1.Offer]bool{}, map[zfs.GUID][]*tarnv1.Offer{}
+	for _, o := range q.GetOffers() {
+		for _, guid := range o.GetGuids() {
+			having[zfs.GUID(guid)] = append(having[zfs.GUID(guid)], o)
+		}
+	}
+	for _, d := range sources {
+		var related []*tarnv1.Offer
+		for _, v := range slices.Backward(versions[d.Name]) {
+			related = append(related, having[v.GUID]...)
+		}
+		raw := hasOwnKey(d) || d.Encrypted && q.GetSource().GetBackup()
+		i := slices.IndexFunc(related, func(o *tarnv1.Offer) bool { return !used[o] && OfferFits(o, raw, q.GetSource().GetPoolKey()) })
+		if i < 0 {
+			plan.SentAgain = append(plan.SentAgain, d.Name)
+			continue
+		}
+		plan.Continued[d.Name], used[related[i]] = related[i].GetFormerDataset(), true
+	}
+	for _, o := range q.GetOffers() {
+		if !used[o] {
+			plan.Unused = append(plan.Unused, o.GetFormerDataset())
+		}
+	}
+	return plan
+}

@@ -1,0 +1,29 @@
+package inventory
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"tarn/agent/naming"
+	"tarn/internal/display"
+	"tarn/zfs"
+)
+
+// TakenUpTo returns the value of naming.MarkTaken, or 0.
+func TakenUpTo(d zfs.Dataset) uint64 {
+	txg, _ := strconv.ParseUint(d.Local(naming.MarkTaken), 10, 64) // 0 without the mark
+	return txg
+}
+
+// CheckNotTaken refuses to destroy a dataset that has snapshots from before `tarn offsite take`.
+func CheckNotTaken(d zfs.Dataset, versions []zfs.Version) error {
+	last := TakenUpTo(d)
+	if !slices.ContainsFunc(versions, func(v zfs.Version) bool { return v.Kind == zfs.KindSnapshot && v.CreateTXG <= last && last > 0 }) {
+		return nil
+	}
+	return &zfs.Error{
+		Op: "destroy", Object: d.Name, Class: zfs.ErrHeld, Text: "it has snapshots from before `tarn offsite take`",
+		Next: fmt.Sprintf("root on the off-site host can give them up with `zfs inherit %s %s`", naming.MarkTaken, display.ShellWord(d.Name)),
+	}
+}

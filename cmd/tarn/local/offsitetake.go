@@ -1,0 +1,111 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"tarn/agent/adoption"
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
+	"tarn/agent/offsite"
+	"tarn/cmd/tarn/command"
+	"tarn/internal/display"
+	"tarn/zfs"
+)
+
+// OffsiteTakeCmd is `tarn offsite take`.
+type OffsiteTakeCmd struct {
+	command.YesFlag
+	Dataset   string `arg:"" help:"Full name of the copy, such as pool/dataset."`
+	Recursive bool   `short:"r" help:"Offer all datasets below it, too."`
+	DryRun    bool   `help:"Print the plan, and change nothing."`
+}
+
+// Run moves the datasets of a copy to the offers.
+func (c *OffsiteTakeCmd) Run(ctx context.Context, a *App) error {
+	c.Dataset = strings.TrimSuffix(c.Dataset, "/")
+	if strings.HasPrefix(c.Dataset, "/") || zfs.ValidateDataset(c.Dataset) != nil {
+		return command.Usage("%q is not the name of a dataset", c.Dataset).Next("`zfs list` has the names, as in tank/backup")
+	}
+	pool, _, _ := strings.Cut(c.Dataset, "/")
+	return onBox(func(b box) error {
+		plan, err := c.plan(ctx, b, pool)
+		if err != nil {
+			return err
+		}
+		if printTakePlan(a, plan); c.DryRun {
+			return nil
+		}
+		if err := a.Confirm(ctx, c.Yes, "Stop the job that pulls the copy, and sanoid for these datasets."); err != nil {
+			return err
+		}
+		for _, t := range plan {
+			if err := b.Take(ctx, t); err != nil {
+				return command.Fail(command.ExitFailure, "%w", err).Next("when the cause is gone, the same command goes on")
+			}
+		}
+		fmt.Fprintf(a.Stderr, "offered %s; at home, run `tarn replicate -r DATASET --to %s#%s`\n", command.Plural(len(plan), "dataset"), b.cfg.Name, pool)
+		return nil
+	})
+}
+
+func (c *OffsiteTakeCmd) plan(ctx context.Context, b box, pool string) ([]offsite.Taking, error) {
+	if _, known := b.cfg.Pool(pool); !known {
+		return nil, command.Fail(command.ExitRefused, "tarn does not use the pool %s", pool).Next("`tarn setup --pool %s` adds it", display.ShellWord(pool))
+	}
+	plan, err := b.PlanTake(ctx, c.Dataset, b.cfg.Root(pool), c.Recursive)
+	switch _, unfit := errors.AsType[adoption.Obstacle](err); {
+	case unfit:
+		return nil, command.Fail(command.ExitRefused, "%w", err)
+	case errors.Is(err, zfs.ErrNotExist):
+		return nil, command.Fail(command.ExitNotFound, "there is no dataset %s", c.Dataset).Next("`tarn offsite list` shows those that are offered already")
+	case err == nil && len(plan) == 0:
+		return nil, command.Fail(command.ExitNotFound, "%s has no dataset with snapshots of another tool", c.Dataset).Next("`tarn offsite list` shows those that are offered already")
+	}
+	return plan, err
+}
+
+func printTakePlan(a *App, plan []offsite.Taking) {
+	fmt.Fprintln(a.Stderr, "these datasets are unmounted, made read-only and renamed:")
+	for _, t := range slices.Backward(plan) {
+		facts := command.Plural(len(t.Snapshots), "snapshot")
+		if len(t.Snapshots) > 0 {
+			facts += " since " + command.LocalTime(t.Snapshots[0].Creation)
+		}
+		if t.ResumeToken != "" {
+			facts += "; its interrupted receive is discarded"
+		}
+		fmt.Fprintf(a.Stderr, "  %s to %s (%s)\n", command.Printable(t.Name), t.To, facts)
+	}
+	fmt.Fprintln(a.Stderr, "a new replica continues from the one that has a snapshot in common with its source, and renames it again")
+	fmt.Fprintln(a.Stderr, "changes since the last snapshot, even by a mount, become a divergent copy")
+	fmt.Fprintln(a.Stderr, "home can read these snapshots, and can never have them destroyed; `tarn offsite mount` replaces the old paths")
+}
+
+// printOffered names the offers that no replica has taken.
+func (b box) printOffered(ctx context.Context, a *App) error {
+	offered, err := b.Offered(ctx)
+	for _, d := range offered {
+		former := d.Local(naming.MarkOffered)
+		fmt.Fprintf(a.Stderr, "%s is offered, and no replica has continued from it; `zfs rename -p %s %s` takes it back\n",
+			command.Printable(former), d.Name, command.Printable(display.ShellWord(former)))
+	}
+	return err
+}
+
+// printTaken names the datasets that released orders cannot destroy.
+func (b box) printTaken(ctx context.Context, a *App, orders []*offsite.Order) error {
+	all, _, err := b.Copies(ctx)
+	for _, c := range all {
+		_, replica := inventory.Owner(c.Dataset)
+		ordered := slices.ContainsFunc(orders, func(o *offsite.Order) bool { return o.ReplicaID == replica })
+		if ordered && inventory.CheckNotTaken(c.Dataset, c.States) != nil {
+			fmt.Fprintf(a.Stderr, "the snapshots of %s from before `tarn offsite take` stay, until you run `zfs inherit %s %s`\n",
+				command.Printable(c.ShareName), naming.MarkTaken, c.Name)
+		}
+	}
+	return err
+}

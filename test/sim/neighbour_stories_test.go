@@ -1,0 +1,70 @@
+package sim
+
+import (
+	"slices"
+	"testing"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// expectOffersTaken demands that each replica of a share on the off-site host has the oldest snapshot of an offer.
+func (w *world) expectOffersTaken(args []string) error {
+	for _, s := range w.oracle.membersOf(w.oracle.share(args[0])) {
+		states := w.oracle.history.statesOf(w.oracle.replicaOn(s, w.machine("box")))
+		if len(states) < 4 || !w.oracle.history.offered[states[0].guid] {
+			w.broken(historyIsKept, "the copy of %s has not continued from its offer", s.GetName())
+		}
+	}
+	return nil
+}
+
+// expectProblem takes the name of a kind of problem, and demands that the cluster has one, and none about divergent copies.
+func (w *world) expectProblem(args []string) error {
+	status, err := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
+	var kinds []string
+	for _, p := range status.GetProblemDetails() {
+		kinds = append(kinds, p.GetKind().String())
+	}
+	if !slices.Contains(kinds, "PROBLEM_KIND_"+args[0]) || slices.Contains(kinds, "PROBLEM_KIND_DIVERGENT_COPIES") {
+		w.broken(statementsAreTrue, "the problems are %q", status.GetProblems())
+	}
+	return err
+}
+
+func TestHomeCannotDestroyATakenCopy(t *testing.T) {
+	for name, attack := range map[string]string{
+		"policy":   "0s keep-copy a box none now \n 0s keep-state a old 1s \n 20s drop-snapshot a old",
+		"deletion": "0s delete-copy a box \n 100s purge-orphans box",
+		"purge":    "0s zrepl s1 \n 0s tool-prune s1 \n 0s tool-snapshot s1 \n 70s mend-baseless \n 70s purge a",
+	} {
+		t.Run(name, func(t *testing.T) {
+			replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Offsite: true, ShortHold: true}, `
+				0s tree a s1 s2 manual
+				0s offer a
+				0s copy a box
+				30s expect-offers-taken a
+				`+attack+`
+				220s wait
+			`)
+		})
+	}
+}
+
+func TestZreplPrunesTheOwner(t *testing.T) {
+	for name, steps := range map[string]string{
+		"with a common snapshot": "0s tool-snapshot s1 \n 25s zrepl s1 \n 20s expect-problem SNAPSHOTS_PRUNED",
+		"without one":            "0s zrepl s1 \n 20s expect-problem REPLICA_FAILING",
+	} {
+		t.Run(name, func(t *testing.T) {
+			replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, "0s tree a s1 s2 manual \n 0s calm \n"+steps)
+		})
+	}
+}
+
+func TestBackupOfADatasetThatSyncoidReceivesInto(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s backup a s1 s2 manual
+		0s keep a none now
+		0s syncoid-times s1 100
+	`)
+}
