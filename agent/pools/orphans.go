@@ -35,7 +35,7 @@ type Replicas interface {
 
 // Orphans finds datasets that are marked as replicas but are not assigned to the host, as after a
 // forced removal or a restore of the control plane from a backup. It unexports, unmounts and reports
-// them, but never destroys them.
+// them, but never destroys them. Sweep also separates stranded members.
 type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
@@ -134,6 +134,12 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 	for pool, p := range o.Pools {
 		taken := o.Replicas.Datasets() // a replica that is deleted during the listing may still be in it
 		seen, err := p.Whole(ctx)
+		if err == nil && under > 0 {
+			moved, failed := o.separateStranded(ctx, seen.All, p.Base)
+			if problems = append(problems, failed); moved {
+				seen, err = p.Whole(ctx)
+			}
+		}
 		if err != nil || seen.Named(p.Base) == nil {
 			swept, problems = false, append(problems, err)
 			continue

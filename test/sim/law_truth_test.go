@@ -87,10 +87,7 @@ func (w *world) checkListed() error {
 	orphans, _ := ask(w, w.api.Replicas.ListUnknownReplicas, &tarnv1.ListUnknownReplicasRequest{})
 	for _, d := range unlisted {
 		isCopy := func(c *tarnv1.DivergentCopy) bool { return zfs.GUID(c.GetGuid()) == d.guid }
-		isOrphan := func(u *tarnv1.UnknownReplica) bool { // an interrupted revert leaves a member below its parent
-			wentAlong := strings.Contains(d.name, "/.divergent/") && strings.HasPrefix(d.name, u.GetDataset()+"/")
-			return u.GetReplicaId() == d.replica || wentAlong
-		}
+		isOrphan := func(u *tarnv1.UnknownReplica) bool { return u.GetReplicaId() == d.replica }
 		held := d.machine.host.offsite && (o.orders.has(deleteReplica, d.replica) || o.orders.has(purgeDivergent, d.guid))
 		if !held && !slices.ContainsFunc(copies.GetDivergentCopies(), isCopy) && !slices.ContainsFunc(orphans.GetUnknownReplicas(), isOrphan) {
 			return fmt.Errorf("%s has files in %s, which no list shows", d.machine.name, d.name)
