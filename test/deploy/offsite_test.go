@@ -270,3 +270,19 @@ func seededDisk(s *site) {
 	s1.sh(`sed -zi 's/\[\[pool]]\nname = "usb"\n[^\n]*\n//' /etc/tarn/agent.toml; systemctl restart tarn-agent`)
 	s1.until("tarn check")
 }
+
+// pulledCopy continues on the off-site host from a tree that syncoid has pulled, and must not receive it again.
+func pulledCopy(s *site) {
+	s1, box := s.add("s1", 1, true), s.add("box", 9, true)
+	s1.sh("zfs create -p tank/users/ann; head -c 20M /dev/urandom >/tank/users/ann/file; zfs snapshot -r tank/users@last-year")
+	box.sh("zfs create tank/backup")
+	s.syncoid(s1, box, "-r root@s1:tank/users root@box:tank/backup/srv")
+	s1.sh("zfs destroy -r tank/users@last-year; tarn setup --pool tank")
+	s1.types("tarn setup --invite --offsite")
+	box.types("tarn setup --join TOKEN --pool tank")
+	box.refuses("tarn offsite take tank/backup/srv", "add -r")
+	box.types("tarn offsite take -r tank/backup/srv")
+	s.says(box.sh("tarn offsite list 2>&1"), "tank/backup/srv/ann is offered")
+	s.says(s1.types("tarn replicate -r tank/users --to box"), "tank/users/ann from tank/backup/srv/ann")
+	box.sh("test $(cat /sys/class/net/eth0/statistics/rx_bytes) -lt 10000000; test $(zfs list -H -t snapshot -o name | grep -c @last-year) = 2")
+}
