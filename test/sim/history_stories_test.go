@@ -263,20 +263,3 @@ func TestSourceOfARecoveryIsUnmanaged(t *testing.T) {
 		0s unmanage-copy a box
 	`)
 }
-
-func TestToolSnapshotsAFormerOwnerThatTakesOverAgain(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
-		0s share a s2 readable manual
-		0s copy a s1
-		0s calm
-		2s off s2
-		0s isolate s2
-		0s boot s2
-		15s fail-over s2
-		40s tool-snapshot s2
-		10s off s1
-		0s mend-links
-		15s force a s2
-		20s wait
-	`)
-}

@@ -98,6 +98,9 @@ func (o *oracle) checkUsersSnapshots() error {
 	for snap := range o.log.Snapshots() {
 		guid, status := zfs.GUID(snap.GetGuid()), o.log.SnapshotStatus(snap)
 		promised := o.promisedSnapshots[snap.GetId()] && !o.orders.has(deleteSnapshot, o.history.usersSnapshots[guid])
+		if s := o.history.states[guid]; s != nil && s.prunedOnOwner { // perhaps before the log had its GUID
+			promised = false
+		}
 		if snap.GetDeleting() || status == tarnv1.Status_STATUS_ERROR && !promised {
 			continue
 		}

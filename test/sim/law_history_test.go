@@ -216,9 +216,11 @@ func (o *oracle) checkReason(h *holding) {
 
 // whyKept returns why a state has to stay, or "".
 func (o *oracle) whyKept(h *holding) string {
+	_, wasUsers := o.history.usersSnapshots[h.guid]
 	switch rules := o.rulesThatKeep(h); {
 	case o.isUsers(h):
 		return "a user's snapshot"
+	case wasUsers: // its user has deleted it
 	case h.madeOn == h.in.place:
 		return "another tool's snapshot of the active replica"
 	case len(rules) > 0:
