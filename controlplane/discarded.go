@@ -47,7 +47,7 @@ func (n *Node) goOnAlone() error {
 	return nil
 }
 
-// noteDiscarded stores what the stopped log has decided since its takeover, before it is moved to aside.
+// noteDiscarded stores the decisions of the stopped log since its takeover, before it is moved to aside.
 func (n *Node) noteDiscarded(store *discard.Store, aside string, saidOff time.Time) error {
 	last, err := n.recoverAlone()
 	if err != nil {

@@ -13,13 +13,13 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// What remains of a log that was discarded after two takeovers is a message, because nodes before Version14 store and
+// A log that was discarded after two takeovers leaves only a message, because nodes before Version14 store and
 // delete that too. See docs/internals/design/0008-two-servers.md.
 
 // ClusterProject is the project of messages that concern no tenant.
 const ClusterProject = "(cluster)"
 
-// DiscardedLogs yields the messages about discarded logs that nobody has acknowledged.
+// DiscardedLogs yields the messages about discarded logs that are not acknowledged.
 func (s *state) DiscardedLogs() iter.Seq[*tarnv1.UserMessage] {
 	return func(yield func(*tarnv1.UserMessage) bool) {
 		for m := range s.MessagesOfProject(ClusterProject) {

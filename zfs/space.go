@@ -51,7 +51,7 @@ func (r Reservation) release() string {
 func Reservations(datasets []Dataset) (all []Reservation) {
 	spare := map[string]bool{}
 	for _, d := range datasets {
-		spare[d.Name] = d.Reservation > d.Used && strings.Contains(d.Name, "/") // that of the top dataset excludes nobody
+		spare[d.Name] = d.Reservation > d.Used && strings.Contains(d.Name, "/") // that of the top dataset excludes no other
 	}
 	for _, d := range datasets {
 		above := path.Dir(d.Name)

@@ -23,3 +23,20 @@ func TestCursorOfAForeignSnapshot(t *testing.T) {
 		t.Errorf("after tarn's snapshot has gone, too: %v", doubtful)
 	}
 }
+
+// syncoid's receive has destroyed tarn's snapshot, and then its own base. Another tool's receive explains no missing base.
+func TestCursorOfSyncoid(t *testing.T) {
+	snapshot := func(name string, txg uint64) zfs.Version {
+		return zfs.Version{Name: name, Kind: zfs.KindSnapshot, GUID: zfs.GUID(txg), CreateTXG: txg}
+	}
+	base, own := snapshot("syncoid_s1_1", 1), snapshot("tarn.2027-01-03_16-29-00Z.34426a1c.1.1", 2)
+	cursor := snapshot(CursorAmong(zfs.History{base, own}, base, "copy"), base.CreateTXG)
+	if cursor.Kind = zfs.KindBookmark; CursorOwner(cursor) != "copy" || !IsSyncCursor(cursor) {
+		t.Errorf("%s has the owner %q", cursor.Name, CursorOwner(cursor))
+	}
+	for received, want := range map[string]int{"syncoid_s1_2": 0, "__replicate_100-0__": 1} {
+		if doubtful := DoubtfulCursors(zfs.History{cursor, snapshot(received, 3)}); len(doubtful) != want {
+			t.Errorf("after the receive of %s: %v", received, doubtful)
+		}
+	}
+}

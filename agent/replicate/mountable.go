@@ -98,7 +98,7 @@ func (s *state) mustRemount() bool {
 	return s.remount == remountDue && s.lease && s.mounted() && s.f.ds.ReadOnly
 }
 
-// noteWritableMount ends a remount, whoever has made the mount writable.
+// noteWritableMount ends a remount, also if another program has made the mount writable.
 func (s *state) noteWritableMount() {
 	if s.mounted() && !s.f.ds.ReadOnly {
 		s.remount = remountNone

@@ -53,7 +53,9 @@ func (p offerPlanner) planForShare(ctx context.Context, place string, share *tar
 }
 
 // planForDataset is plan for the dataset of a preview.
-func (p offerPlanner) planForDataset(ctx context.Context, req *tarnv1.ManageSharePreviewRequest, share *tarnv1.Share, found *tarnv1.ManagePreview) *tarnv1.OfferPlan {
+func (p offerPlanner) planForDataset(
+	ctx context.Context, req *tarnv1.ManageSharePreviewRequest, share *tarnv1.Share, found *tarnv1.ManagePreview,
+) *tarnv1.OfferPlan {
 	source := &tarnv1.ManageQuestion{Dataset: found.GetDataset(), Backup: raftfsm.IsBackup(share), PoolKey: extraspec.PoolEncryption(share.GetExtraSpecs())}
 	if tree := req.GetShare().GetTree(); tree != nil {
 		source.Tree = &tarnv1.Tree{Exclude: tree.GetExclude(), Container: found.GetFinding().GetContainer()}

@@ -161,7 +161,7 @@ func (l *layout) checkRemoval(rep *tarnv1.Replica) (commands []*raftv1.Command, 
 }
 
 // with returns the layout as it was before the deletion of rep began. Without rep, each replica that was made in its place
-// would count as a promised copy, and the second proof would take back what the first decides again.
+// would count as a promised copy, and the second proof would withdraw a removal that the first decides again.
 func (l *layout) with(rep *tarnv1.Replica) *layout {
 	before := *l
 	before.home = append(slices.Clone(l.home), rep)

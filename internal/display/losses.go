@@ -65,7 +65,7 @@ func KeptAside(d *tarnv1.DivergentCopy) string {
 	return fmt.Sprintf("kept aside: tarn replica divergent show %d", d.GetGuid())
 }
 
-// NoKnownLoss describes what a forced promotion loses with LossReport.after_clean_stop.
+// NoKnownLoss describes the loss of a forced promotion with LossReport.after_clean_stop.
 const NoKnownLoss = "no known writes (clean stop)"
 
 // FailoverLoss describes the writes that a forced promotion would lose: those of the time behind

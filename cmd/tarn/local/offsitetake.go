@@ -56,14 +56,15 @@ func (c *OffsiteTakeCmd) plan(ctx context.Context, b box, pool string) ([]offsit
 	if _, known := b.cfg.Pool(pool); !known {
 		return nil, command.Fail(command.ExitRefused, "tarn does not use the pool %s", pool).Next("`tarn setup --pool %s` adds it", display.ShellWord(pool))
 	}
+	const listed = "`tarn offsite list` shows those that are offered already"
 	plan, err := b.PlanTake(ctx, c.Dataset, b.cfg.Root(pool), c.Recursive)
 	switch _, unfit := errors.AsType[adoption.Obstacle](err); {
 	case unfit:
 		return nil, command.Fail(command.ExitRefused, "%w", err)
 	case errors.Is(err, zfs.ErrNotExist):
-		return nil, command.Fail(command.ExitNotFound, "there is no dataset %s", c.Dataset).Next("`tarn offsite list` shows those that are offered already")
+		return nil, command.Fail(command.ExitNotFound, "there is no dataset %s", c.Dataset).Next(listed)
 	case err == nil && len(plan) == 0:
-		return nil, command.Fail(command.ExitNotFound, "%s has no dataset with snapshots of another tool", c.Dataset).Next("`tarn offsite list` shows those that are offered already")
+		return nil, command.Fail(command.ExitNotFound, "%s has no dataset with snapshots of another tool", c.Dataset).Next(listed)
 	}
 	return plan, err
 }
