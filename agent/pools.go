@@ -79,6 +79,7 @@ func newHostPools(c poolsConfig) (*hostPools, error) {
 	p.Watch = &pools.Watch{
 		Inventory: c.storage,
 		Names:     c.host.PoolNames(),
+		Base:      c.host.Base,
 		Every:     c.host.ReportInterval,
 		Prepare:   (&preparer{c.host, c.storage, p.orphans, &p.keys}).prepare,
 		Changed:   p.changed,

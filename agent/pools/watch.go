@@ -28,6 +28,7 @@ type Inventory interface {
 type Watch struct {
 	Inventory Inventory
 	Names     []string      // the configured pools
+	Base      string        // the name of tarn's dataset below each pool
 	Every     time.Duration // interval between checks
 	// Prepare makes a pool usable after it has appeared. It is retried until it succeeds.
 	Prepare func(ctx context.Context, pool string) error
@@ -68,7 +69,7 @@ func (p *Watch) Look(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	usable, lost := p.note(list, next)
+	usable, lost := p.note(withOwnReservation(list, p.Base), next)
 	if len(usable)+len(lost) > 0 {
 		p.Changed(usable, lost)
 	}

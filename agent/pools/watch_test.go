@@ -97,7 +97,7 @@ func TestPoolsComeAndGo(t *testing.T) {
 	w.shelf.list[0].Health = "ONLINE"
 	w.expect(t, "goes on", "+tank", "", "")
 	w.shelf.list[0].GUID = 7
-	w.expect(t, "another pool of that name", "", "tank", "")
+	w.expect(t, "another pool of that name", "+tank", "tank", "")
 	w.shelf.list = nil
 	w.expect(t, "exported", "-tank -pond", "", "zpool import tank")
 	w.shelf.list = []zfs.PoolStatus{tank, pond}
@@ -117,5 +117,19 @@ func TestLookThatIsCutChangesNothing(t *testing.T) {
 	w.Look(ended)
 	if err := w.Err(); err != nil {
 		t.Errorf("after a cut look: %v", err)
+	}
+}
+
+func TestReservationOfTheBaseIsFree(t *testing.T) {
+	w, other := newWatched("tank"), zfs.Reservation{Dataset: "tank/tarnish", Descendants: true, Unused: 50}
+	w.Base = "tarn"
+	w.shelf.list = []zfs.PoolStatus{{
+		Name: "tank", Health: "ONLINE", Size: 100, Free: 1, Reservations: []zfs.Reservation{other, {Dataset: "tank/tarn", Descendants: true, Unused: 40}},
+	}}
+	for range 2 {
+		w.Look(t.Context())
+		if got := w.Status()[0]; got.Free != 41 || !reflect.DeepEqual(got.Reservations, []zfs.Reservation{other}) {
+			t.Errorf("the pool is %+v", got)
+		}
 	}
 }
