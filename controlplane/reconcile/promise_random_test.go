@@ -42,8 +42,8 @@ func TestRandomFleet(t *testing.T) {
 		}
 		f.rest()
 		for name, h := range f.hosts {
-			h.cut, h.health, h.full = false, "ONLINE", false
-			delete(f.diedAt, name)
+			h.full = false
+			f.disturb("return", name)
 			f.setAdmin(name, enabled)
 		}
 		f.rest()
@@ -212,7 +212,7 @@ func (f *fleet) disturb(event, name string) {
 		dies(name)
 		h.health = "SUSPENDED"
 	case "return":
-		h.cut, h.health = false, "ONLINE"
+		h.cut, h.health, h.loses = false, "ONLINE", 0 // until a report arrives, it is still lost for the leader
 		delete(f.diedAt, name)
 	case "drain":
 		f.must(replacement(name, nil))
