@@ -16,6 +16,15 @@ const (
 	hoursSeparator = "-"
 )
 
+// OffsiteKeepFor returns the default policy of an off-site copy: OffsiteKeep, and the rules keep:PREFIX of its share's policy.
+func OffsiteKeepFor(ofShare string) string {
+	parts := []string{OffsiteKeep}
+	for _, prefix := range storedKeep(ofShare).Prefixes {
+		parts = append(parts, PrefixRule(prefix))
+	}
+	return strings.Join(parts, ",")
+}
+
 // Hours is a daily period, in minutes since midnight. It may span midnight. The zero value is the whole day.
 type Hours struct{ from, to int }
 

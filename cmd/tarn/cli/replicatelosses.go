@@ -15,7 +15,7 @@ import (
 func (c *replicateCmd) printThinned(w io.Writer, plan *tarnv1.ReplicatePlan) {
 	flag, policy := "--keep-copy", c.KeepCopy
 	if c.offsite {
-		policy = cmp.Or(policy, extraspec.OffsiteKeep)
+		policy = cmp.Or(policy, extraspec.OffsiteKeepFor(plan.GetKeep()))
 	} else if policy == "" {
 		flag, policy = "--keep", plan.GetKeep()
 	}

@@ -130,7 +130,7 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 			command.Plural(n, "existing snapshot"), extraspec.KeepAll)
 	}
 	if c.offsite {
-		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeep)))
+		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeepFor(policy))))
 		fmt.Fprintln(w, "  that copy may be a day behind, and is never served or promoted; `tarn replica set --help` has its settings")
 		printOffers(w, to, plan.GetPreview().GetOffers())
 		return

@@ -1,0 +1,37 @@
+package api_test
+
+import (
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func TestOffsiteCopyKeepsTheNamesThatItsShareKeeps(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op, ctx := s.Operator(), t.Context()
+	id := s.AddHost("one", "az1")
+	home, _ := s.FSM.View().Host(id)
+	home = proto.CloneOf(home)
+	home.Capabilities = map[string]string{extraspec.KeepsNamesCapability: "true"}
+	box := proto.CloneOf(home)
+	box.Id, box.Name, box.AvailabilityZone, box.Address, box.Offsite = "box", "box", "box", "", true
+	for _, h := range []*tarnv1.Host{home, box} {
+		s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
+	}
+	kind := s.AddShareType(op, "gold")
+	for asked, want := range map[string]string{"": extraspec.OffsiteKeep + ",keep:before-", "7d:1d": "7d:1d"} {
+		id := s.AddShare(op, kind, "docs"+asked).GetId()
+		policy := map[string]string{extraspec.KeepKey: "30d:1d,claim:autosnap_,keep:before-"}
+		if _, err := op.Shares.SetShareSpecs(ctx, &tarnv1.SetShareSpecsRequest{Id: id, ExtraSpecs: policy}); err != nil {
+			t.Fatal(err)
+		}
+		if r, err := op.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, OnlyHost: "box", Keep: asked}); r.GetKeep() != want {
+			t.Errorf("with %q it keeps %q, %v", asked, r.GetKeep(), err)
+		}
+	}
+}
