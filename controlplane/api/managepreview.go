@@ -143,10 +143,10 @@ func (s *replicas) atDefaultPlace(v *raftfsm.View, who gate.Caller, req *tarnv1.
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := s.placer.place(wanted)
+	chosen, err := s.placeEncrypted(v, wanted)
 	if err != nil { // the dataset may be there, and take the room
 		wanted.InPlace = true
-		chosen, err = s.placer.place(wanted)
+		chosen, err = s.placeEncrypted(v, wanted)
 	}
 	if s.placer.forget(); err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"strings"
@@ -24,11 +25,14 @@ func DatasetInTheWay(ctx context.Context, api *client.Client, req *tarnv1.Manage
 // datasetInTheWay takes the advice for the time when the name is free.
 func datasetInTheWay(ctx context.Context, api *client.Client, req *tarnv1.ManageReplicaPreviewRequest, then string) (*tarnv1.ManagePreview, error) {
 	p, _ := api.Replicas.ManageReplicaPreview(ctx, req)
+	if _, pool := hostpool.Cut(req.GetOnlyHost()); p != nil && !continues(p) && pool+req.GetFromDataset() == "" {
+		p = cmp.Or(onOtherPool(ctx, api, req, p.GetHost()), p)
+	}
 	found, unrelated := p.GetFinding(), p.GetBase().GetKind() == "unrelated"
 	switch {
 	case found.GetRenamedBelow() == "": // a host sets it for each dataset that it has
 		return nil, nil
-	case found.GetObstacle() == "":
+	case continues(p):
 		return p, nil
 	case unrelated && req.GetFromDataset() != "" && len(found.GetMemberGuids()) > 0: // a recovered pool has a new root
 		return p, nil
@@ -39,6 +43,27 @@ func datasetInTheWay(ctx context.Context, api *client.Client, req *tarnv1.Manage
 	}
 	return nil, refused(cause.NoPlace, "%s exists on %s, and cannot become the copy: %s", p.GetDataset(), hostpool.Host(p.GetHost()), found.GetObstacle()).
 		next("%s", advice)
+}
+
+// continues reports whether a dataset exists, and can become the copy.
+func continues(p *tarnv1.ManagePreview) bool {
+	return p.GetFinding().GetRenamedBelow() != "" && p.GetFinding().GetObstacle() == ""
+}
+
+// onOtherPool returns a dataset that can become the copy, on another pool of the host than the chosen one, or nil.
+func onOtherPool(ctx context.Context, api *client.Client, req *tarnv1.ManageReplicaPreviewRequest, chosen string) *tarnv1.ManagePreview {
+	h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: hostpool.Host(chosen)})
+	for _, pool := range h.GetPools() {
+		if pool.GetName() == hostpool.Parse(chosen).Pool {
+			continue
+		}
+		ask := proto.CloneOf(req)
+		ask.OnlyHost = h.GetName() + "#" + pool.GetName()
+		if p, _ := api.Replicas.ManageReplicaPreview(ctx, ask); continues(p) {
+			return p
+		}
+	}
+	return nil
 }
 
 // makeWay returns the advice that makes way for a new copy.
@@ -55,6 +80,9 @@ func makeWay(p *tarnv1.ManagePreview, then string) string {
 func (r *replication) continueInPlace(ctx context.Context, s *tarnv1.Share) error {
 	if !s.GetInPlace() || r.to.GetOffsite() || s.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
 		return nil
+	}
+	if there, err := replicaOn(ctx, r.api, s.GetId(), r.to, r.pool); there != nil || err != nil {
+		return err
 	}
 	ask := &tarnv1.ManageReplicaPreviewRequest{ShareId: s.GetId(), OnlyHost: r.target(), FromDataset: r.req.GetInto(), MaxWait: r.req.GetMaxWait()}
 	then := "repeat the command"

@@ -70,15 +70,20 @@ func ReplicasOn(ctx context.Context, api *client.Client, h *tarnv1.Host) (all []
 // EnsureReplicaOn returns the replica of req's share on host h, and creates it if there is none. An
 // empty pool means any pool.
 func EnsureReplicaOn(ctx context.Context, api *client.Client, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
-	have, err := api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareId: req.GetShareId()})
-	if err != nil {
-		return nil, err
+	if r, err := replicaOn(ctx, api, req.GetShareId(), h, pool); r != nil || err != nil {
+		return r, err
 	}
+	req.OnlyHost = cmp.Or(poolOf(h, pool).GetFullName(), h.GetName())
+	return api.Replicas.CreateReplica(ctx, req)
+}
+
+// replicaOn returns the share's replica on a pool of h, or nil. The pool "" stands for any.
+func replicaOn(ctx context.Context, api *client.Client, shareID string, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
+	have, err := api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareId: shareID})
 	for _, r := range have.GetReplicas() {
 		if r.GetHostId() == h.GetId() && (pool == "" || r.GetPool() == pool) {
 			return r, nil
 		}
 	}
-	req.OnlyHost = cmp.Or(poolOf(h, pool).GetFullName(), h.GetName())
-	return api.Replicas.CreateReplica(ctx, req)
+	return nil, err
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -99,6 +100,9 @@ func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) err
 
 // findExisting makes the dataset that has the name of the new copy the one to adopt, if there is one.
 func (c *replicaCreate) findExisting(ctx context.Context, a *app, shareID string) error {
+	if c.isRepeated(ctx, a) {
+		return nil
+	}
 	s, err := a.share(ctx, shareID)
 	switch {
 	case err != nil || c.FromDataset != "":
@@ -107,6 +111,7 @@ func (c *replicaCreate) findExisting(ctx context.Context, a *app, shareID string
 		c.FromDataset, c.Into = c.Into, ""
 		return nil
 	case c.Into == "" && !s.GetInPlace():
+		a.warnOfUnused("max-wait", "--into")
 		return nil
 	}
 	p, err := workflow.DatasetInTheWay(ctx, a.api, &tarnv1.ManageReplicaPreviewRequest{
@@ -118,6 +123,18 @@ func (c *replicaCreate) findExisting(ctx context.Context, a *app, shareID string
 	named := c.Into != ""
 	c.OnlyHost, c.FromDataset, c.Into = p.GetHost(), p.GetDataset(), ""
 	return a.confirmContinuing(ctx, p.GetDataset(), hostpool.Host(p.GetHost()), c.Yes || c.DryRun || named)
+}
+
+// isRepeated reports whether the replica of --id exists. It then asks for the dataset that the first request has found.
+func (c *replicaCreate) isRepeated(ctx context.Context, a *app) bool {
+	if a.keyMinted || c.DryRun {
+		return false
+	}
+	old, err := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: c.ID})
+	if found := old.GetManagedFrom(); found != "" && c.FromDataset == "" && cmp.Or(c.Into, found) == found {
+		c.OnlyHost, c.FromDataset, c.Into = cmp.Or(c.OnlyHost, old.GetHost()), found, ""
+	}
+	return err == nil
 }
 
 // confirmContinuing says that a dataset becomes the copy of an existing share, and asks on a terminal.

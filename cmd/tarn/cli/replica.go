@@ -175,20 +175,17 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if err = cmp.Or(err, checkTyped(map[string]string{extraspec.KeepKey: c.Keep})); err != nil {
 		return err
 	}
-	if c.Into+c.FromDataset == "" {
-		a.warnOfUnused("max-wait", "--into")
-	}
 	shareID, err := a.shareID(ctx, c.Share)
 	if err != nil {
+		return err
+	}
+	if err := c.findExisting(ctx, a, shareID); err != nil {
 		return err
 	}
 	place := &tarnv1.CreateReplicaRequest{
 		ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, FromDataset: cmp.Or(c.Into, c.FromDataset), Offsite: offsite,
 	}
 	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
-		return err
-	}
-	if err := c.findExisting(ctx, a, shareID); err != nil {
 		return err
 	}
 	if c.DryRun {

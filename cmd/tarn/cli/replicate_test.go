@@ -1,10 +1,13 @@
 package cli
 
 import (
+	"context"
 	"strings"
 	"testing"
 
+	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
 func TestPlanSaysWhoNeedsAKey(t *testing.T) {
@@ -41,6 +44,25 @@ func TestPlanNamesTheSnapshotsThatTheCopyThins(t *testing.T) {
 		var out strings.Builder
 		if (&replicateCmd{KeepCopy: keepCopy}).printThinned(&out, plan); !strings.Contains(out.String(), want) || want == "" && out.Len() > 0 {
 			t.Errorf("with %q the plan says %q", keepCopy, out.String())
+		}
+	}
+}
+
+// adoptedCopy is a replica that was made from an existing dataset.
+type adoptedCopy struct {
+	tarnv1connect.ReplicaServiceClient
+}
+
+func (adoptedCopy) GetReplica(context.Context, *tarnv1.GetRequest) (*tarnv1.Replica, error) {
+	return &tarnv1.Replica{Host: "s2@zfs#tank", ManagedFrom: "tank/srv"}, nil
+}
+
+func TestRepeatedCreationNamesTheSameDataset(t *testing.T) {
+	a := &app{api: &client.Client{Replicas: adoptedCopy{}}}
+	for into, want := range map[string]string{"": "tank/srv", "tank/srv": "tank/srv", "tank/other": ""} {
+		c := &replicaCreate{ID: "again", Into: into}
+		if err := c.findExisting(t.Context(), a, "srv"); err != nil || c.FromDataset != want {
+			t.Errorf("with --into %q it adopts %q, %v", into, c.FromDataset, err)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (c *replicateCmd) planAgain(ctx context.Context, a *app, req *tarnv1.Replic
 	} else if c.NoHistory || c.KeepCopy != "" || c.offsite {
 		fmt.Fprintln(a.stderr, "not copied: the states that --no-history or the copy's own policy leave out; `tarn history` shows the replicas of each state")
 	}
-	place := &tarnv1.CreateReplicaRequest{ShareId: s.GetId(), OnlyHost: c.To, FromDataset: cmp.Or(c.Into, req.GetInto())}
+	place := &tarnv1.CreateReplicaRequest{ShareId: s.GetId(), OnlyHost: req.GetToHost(), FromDataset: cmp.Or(c.Into, req.GetInto())}
 	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
 		return err
 	}
