@@ -124,7 +124,7 @@ var arrows = map[string][]string{
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
-	"agent/offsite":               {"agent/inventory", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/offsite":               {"agent/adoption", "agent/inventory", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/home":                  {"agent/inventory", "agent/naming", "agent/place", "zfs"},
 	"agent/place":                 {"agent/naming", "zfs"},
 	"agent/units":                 {"zfs"},

@@ -3,6 +3,7 @@ package offsite
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -25,7 +26,7 @@ type Taking struct {
 }
 
 // PlanTake returns the datasets of another tool's copy, children first. base is the base dataset of its pool. A parent
-// without snapshots stays, unless it lies below a dataset that moves. An unfit dataset is an adoption.Obstacle.
+// without snapshots stays, unless it lies below a dataset that moves.
 func (l Local) PlanTake(ctx context.Context, top, base string, recursive bool) (plan []Taking, err error) {
 	list, err := l.Engine.Datasets(ctx, top)
 	versions, unlisted := l.Engine.VersionsBelow(ctx, top)
@@ -49,6 +50,12 @@ func (l Local) PlanTake(ctx context.Context, top, base string, recursive bool) (
 	}
 	slices.Reverse(plan)
 	return plan, nil
+}
+
+// IsUnfit reports whether an error of PlanTake is about a dataset that cannot be offered.
+func IsUnfit(err error) bool {
+	_, unfit := errors.AsType[adoption.Obstacle](err)
+	return unfit
 }
 
 func (t Taking) check() error {
@@ -114,3 +121,6 @@ func (l Local) Offered(ctx context.Context) (all []zfs.Dataset, err error) {
 	}
 	return all, nil
 }
+
+// HasTaken reports whether a copy has snapshots that tarn may not destroy, since they are from before it was offered.
+func (c Copy) HasTaken() bool { return inventory.CheckNotTaken(c.Dataset, c.States) != nil }

@@ -18,7 +18,8 @@ func (t *tally) checkPruned() {
 	})
 	told := map[string]bool{}
 	for _, c := range t.pruned {
-		s, exists := t.View.Share(cmp.Or(c.GetGroupId(), c.GetShareId()))
+		member, _ := t.View.Share(c.GetShareId())
+		s, exists := t.View.Share(cmp.Or(member.GetGroupId(), c.GetShareId()))
 		if !exists || told[s.GetId()] {
 			continue
 		}

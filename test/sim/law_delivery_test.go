@@ -128,7 +128,8 @@ func (o *oracle) notePromisedSnapshots() {
 		case o.ledgerOf(s.GetId()).recovery != nil,
 			slices.ContainsFunc(s.GetLosses(), func(l *tarnv1.Loss) bool { return slices.ContainsFunc(l.GetReport().GetLostSnapshots(), isLost) }):
 			delete(o.promisedSnapshots, snap.GetId())
-		case o.log.SnapshotStatus(snap) == tarnv1.Status_STATUS_AVAILABLE:
+			o.givenUpSnapshots[snap.GetId()] = o.ledgerOf(s.GetId()).recovery == nil
+		case o.log.SnapshotStatus(snap) == tarnv1.Status_STATUS_AVAILABLE && !o.givenUpSnapshots[snap.GetId()]:
 			o.promisedSnapshots[snap.GetId()] = true
 		}
 	}

@@ -206,9 +206,9 @@ func (o *oracle) checkReason(h *holding) {
 	case d.aside:
 		o.w.broken(historyIsKept, "%s has destroyed %s in the divergent copy %s", d.place, o.describe(h.version), d.name)
 	case o.whyKept(h) == "":
+	case d.active && d.machine.host.wasFull && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
 	case !d.distant && (!stays || time.Since(o.history.lastDeleting[d.replica]) < removalTime):
 		o.history.inherited = append(o.history.inherited, h)
-	case d.active && d.machine.host.wasFull && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
 	default:
 		o.w.broken(historyIsKept, "%s has destroyed %s, %s", d.place, o.describe(h.version), o.whyKept(h))
 	}

@@ -174,7 +174,7 @@ func (o *oracle) checkLossesStay() {
 		for _, loss := range l.lost {
 			// The loss of a discarded log is stated from command version 14 on. Before that only a problem has it.
 			unknown := loss.unknown || (loss.unchecked || o.voidedLog != nil && o.w.cluster.OldNode != "") && !o.isSettling
-			if loss.settled || unknown || l.head.includes(loss.last) || l.writer.epoch != s.GetFencing().GetEpoch() {
+			if loss.settled || o.isReverted(s.GetId(), loss.last) || unknown || l.head.includes(loss.last) || l.writer.epoch != s.GetFencing().GetEpoch() {
 				continue
 			}
 			if !slices.ContainsFunc(s.GetLosses(), func(stated *tarnv1.Loss) bool { return statementOf(stated).covers(loss.last) }) {

@@ -208,6 +208,9 @@ func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool)
 	o := &s.w.oracle
 	owner := o.hostOf(o.ownerOf(share))
 	if f.owner != owner || f.ownerBoot != owner.boots {
+		if f.owner == owner { // it may have booted between two ticks
+			clear(f.unkept)
+		}
 		f.owner, f.ownerBoot = owner, owner.boots
 		clear(f.inSyncAt)
 	}

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"tarn/agent/adoption"
-	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/offsite"
 	"tarn/cmd/tarn/command"
@@ -58,8 +56,8 @@ func (c *OffsiteTakeCmd) plan(ctx context.Context, b box, pool string) ([]offsit
 	}
 	const listed = "`tarn offsite list` shows those that are offered already"
 	plan, err := b.PlanTake(ctx, c.Dataset, b.cfg.Root(pool), c.Recursive)
-	switch _, unfit := errors.AsType[adoption.Obstacle](err); {
-	case unfit:
+	switch {
+	case offsite.IsUnfit(err):
 		return nil, command.Fail(command.ExitRefused, "%w", err)
 	case errors.Is(err, zfs.ErrNotExist):
 		return nil, command.Fail(command.ExitNotFound, "there is no dataset %s", c.Dataset).Next(listed)
@@ -101,9 +99,8 @@ func (b box) printOffered(ctx context.Context, a *App) error {
 func (b box) printTaken(ctx context.Context, a *App, orders []*offsite.Order) error {
 	all, _, err := b.Copies(ctx)
 	for _, c := range all {
-		_, replica := inventory.Owner(c.Dataset)
-		ordered := slices.ContainsFunc(orders, func(o *offsite.Order) bool { return o.ReplicaID == replica })
-		if ordered && inventory.CheckNotTaken(c.Dataset, c.States) != nil {
+		ordered := slices.ContainsFunc(orders, func(o *offsite.Order) bool { return o.ReplicaID == c.Local(naming.MarkReplica) })
+		if ordered && c.HasTaken() {
 			fmt.Fprintf(a.Stderr, "the snapshots of %s from before `tarn offsite take` stay, until you run `zfs inherit %s %s`\n",
 				command.Printable(c.ShareName), naming.MarkTaken, c.Name)
 		}
