@@ -1,6 +1,7 @@
 package naming
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,12 +16,13 @@ func Cursor(base zfs.GUID, replica string) string {
 
 // CursorAmong is Cursor for one of a dataset's versions. Another tool may prune its own snapshots at any time. So
 // their cursors end in a colon and the transaction group of the newest replication snapshot, which has to stay.
-// That of a snapshot of syncoid ends in syncSuffix.
+// That of a snapshot of syncoid names the last one before it, and ends in syncSuffix.
 func CursorAmong(versions []zfs.Version, base zfs.Version, replica string) string {
 	const longestFullName = 255 // of ZFS
 	name := Cursor(base.GUID, replica) + ":" + strconv.FormatUint(newestReplication(versions), 10)
 	if IsSync(base) {
-		name = Cursor(base.GUID, replica) + syncSuffix
+		earlier := slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return v.CreateTXG >= base.CreateTXG })
+		name = Cursor(base.GUID, replica) + ":" + strconv.FormatUint(newestReplication(earlier), 10) + syncSuffix
 	}
 	if IsReplication(base.Name) || len(base.Dataset+"#"+name) > longestFullName {
 		return Cursor(base.GUID, replica)
@@ -54,6 +56,12 @@ func witnessed(cursor zfs.Version) uint64 {
 	return cursor.CreateTXG
 }
 
+// precededBy returns the transaction group of the last replication snapshot before a cursor for which IsSyncCursor holds.
+func precededBy(cursor zfs.Version) uint64 {
+	cursor.Name = strings.TrimSuffix(cursor.Name, syncSuffix)
+	return witnessed(cursor)
+}
+
 // CursorOwner returns the replica id in a cursor bookmark's name, or "" if v is no cursor.
 func CursorOwner(v zfs.Version) string {
 	if v.Kind != zfs.KindBookmark {
@@ -74,7 +82,8 @@ func CursorOwner(v zfs.Version) string {
 // destroyed that, and a snapshot after the cursor may be the received one. The next replication snapshot hides
 // this evidence.
 //
-// When syncoid receives, it destroys tarn's snapshots with -F, and then its own base. So its next snapshot explains both.
+// When syncoid receives, it destroys tarn's snapshots with -F, and then its own base. So its next snapshot explains both,
+// but not the loss of a snapshot before that base.
 func DoubtfulCursors(versions zfs.History) (cursors []zfs.Version) {
 	newest, newestOwn, newestSync := uint64(0), newestReplication(versions), NewestSync(versions).CreateTXG
 	for _, v := range versions {
@@ -86,7 +95,8 @@ func DoubtfulCursors(versions zfs.History) (cursors []zfs.Version) {
 		if v.CreateTXG <= newestOwn || v.CreateTXG >= newest || CursorOwner(v) == "" || witnessed(v) <= newestOwn {
 			continue
 		}
-		if _, hasSnapshot := versions.Find(v.GUID); !hasSnapshot && !(IsSyncCursor(v) && v.CreateTXG < newestSync) {
+		explained := IsSyncCursor(v) && v.CreateTXG < newestSync && precededBy(v) <= newestOwn
+		if _, hasSnapshot := versions.Find(v.GUID); !hasSnapshot && !explained {
 			cursors = append(cursors, v)
 		}
 	}

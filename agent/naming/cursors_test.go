@@ -40,3 +40,26 @@ func TestCursorOfSyncoid(t *testing.T) {
 		}
 	}
 }
+
+// A copy's base is a snapshot of syncoid. A receive has destroyed that, and tarn's snapshot after it.
+func TestCursorOfSyncoidAfterARestore(t *testing.T) {
+	snapshot := func(name string, txg uint64) zfs.Version {
+		return zfs.Version{Name: name, Kind: zfs.KindSnapshot, GUID: zfs.GUID(txg), CreateTXG: txg}
+	}
+	before, after := snapshot("tarn.2027-01-03_16-29-00Z.34426a1c.1.1", 1), snapshot("tarn.2027-01-03_16-31-00Z.34426a1c.1.2", 3)
+	base, received := snapshot("syncoid_a_1", 2), snapshot("syncoid_b_2", 4)
+	for name, c := range map[string]struct {
+		had, left zfs.History
+		doubtful  int
+	}{
+		"the dataset only receives":           {zfs.History{base, after}, nil, 0},
+		"it went back to the base":            {zfs.History{before, base, after}, zfs.History{before}, 0},
+		"it was restored to an earlier state": {zfs.History{before, base, after}, nil, 1},
+	} {
+		cursor := snapshot(CursorAmong(c.had, base, "copy"), base.CreateTXG)
+		cursor.Kind = zfs.KindBookmark
+		if doubtful := DoubtfulCursors(append(c.left, cursor, received)); len(doubtful) != c.doubtful {
+			t.Errorf("%s: %v", name, doubtful)
+		}
+	}
+}
