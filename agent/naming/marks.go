@@ -51,7 +51,8 @@ const (
 const (
 	// MarkOffered is its former name.
 	MarkOffered = "tarn:offered"
-	// MarkTaken is the createtxg of its newest snapshot at that time. tarn destroys none up to that one.
+	// MarkTaken is the createtxg of its newest snapshot at that time. tarn destroys none up to that one, except an
+	// empty tail.
 	MarkTaken = "tarn:taken"
 )
 

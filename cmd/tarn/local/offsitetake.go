@@ -80,8 +80,9 @@ func printTakePlan(a *App, plan []offsite.Taking) {
 		fmt.Fprintf(a.Stderr, "  %s to %s (%s)\n", command.Printable(t.Name), t.To, facts)
 	}
 	fmt.Fprintln(a.Stderr, "a new replica continues from the one that has a snapshot in common with its source, and renames it again")
+	fmt.Fprintln(a.Stderr, "later snapshots without changes are removed then")
 	fmt.Fprintln(a.Stderr, "changes since the last snapshot, even by a mount, become a divergent copy")
-	fmt.Fprintln(a.Stderr, "home can read these snapshots, and can never have them destroyed; `tarn offsite mount` replaces the old paths")
+	fmt.Fprintln(a.Stderr, "home can read the other snapshots, and can never have them destroyed; `tarn offsite mount` replaces the old paths")
 }
 
 // printOffered names the offers that no replica has taken.
