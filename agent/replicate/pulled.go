@@ -29,7 +29,7 @@ func (w *Worker) handlePull(r pullResult) {
 	delete(w.failures, doPullStaging)
 	w.s.confirmed, w.s.flags, w.s.otherFlags, w.s.lighter = true, r.step.Flags, "", ""
 	w.s.tail.shared, w.s.tail.newest, w.s.aheadSince = r.step.To, 0, time.Time{}
-	w.s.forkStays, w.s.pruned, w.s.baselessSince = false, false, time.Time{}
+	w.s.forkStays, w.s.pruned, w.s.baselessSince, w.s.neverFollowed = false, false, time.Time{}, false
 	if r.staging {
 		w.stale = true
 	} else {

@@ -67,7 +67,7 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 		seen, _ := w.feed.follow.Seen()
 		last = stream.LastWrite{GUID: seen.GUID, Created: seen.Created}
 	}
-	w.s.pruned = last.Pruned && w.s.f.marks.Role == inventory.RoleReplica && w.s.isAsSent(w.s.f.versions.After(common))
+	w.s.pruned = last.Pruned && !w.s.neverFollowed && w.s.f.marks.Role == inventory.RoleReplica && w.s.isAsSent(w.s.f.versions.After(common))
 	switch {
 	case w.s.unexamined(): // the tail is examined first, and then the pull is repeated
 	case w.s.onlyTailAfter(common):

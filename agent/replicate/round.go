@@ -122,6 +122,7 @@ func (w *Worker) loadAssignment() {
 		return
 	}
 	w.s.a, w.s.l = a, w.l
+	w.s.neverFollowed = w.s.neverFollowed || old == nil && !a.GetEstablished()
 	w.s.backoff, w.s.hasKeyDir = w.backingOff, w.cfg.Keys != nil
 	if startsEpisode(a, old) {
 		w.beginEpisode(old)

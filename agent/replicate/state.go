@@ -27,6 +27,8 @@ type state struct {
 	// lease means that the replica may be written. held is also true if only a pause prevents that.
 	lease, held bool
 	episode
+	// neverFollowed means that a new replica has not pulled yet. If it has taken up an orphan, the source has kept no base for that.
+	neverFollowed bool
 
 	// export is the state that the exporter last confirmed, or nil if it is unknown.
 	export *exportState

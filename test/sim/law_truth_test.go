@@ -64,6 +64,8 @@ func (o *oracle) isWarranted(p *tarnv1.Problem) bool {
 		return o.voidedLog != nil
 	case tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOTS_PRUNED:
 		return slices.ContainsFunc(o.w.hosts, (*machine).wasTouched)
+	case tarnv1.ProblemKind_PROBLEM_KIND_PURGE_FAILED: // only root on the off-site host can give up the pulled snapshots
+		return o.history.has(func(h *holding) bool { return h.in.aside && h.in.machine.host.offsite && o.history.offered[h.guid] })
 	case tarnv1.ProblemKind_PROBLEM_KIND_ORDER_HELD:
 		return o.w.cluster.Offsite
 	}

@@ -33,9 +33,10 @@ func (w *world) expectProblem(args []string) error {
 
 func TestHomeCannotDestroyATakenCopy(t *testing.T) {
 	for name, attack := range map[string]string{
-		"policy":   "0s keep-copy a box none now \n 0s keep-state a old 1s \n 20s drop-snapshot a old",
+		"policy":   "0s keep-copy a box none now",
+		"revert":   "0s revert a 10s \n 40s delete-copy a box",
 		"deletion": "0s delete-copy a box \n 100s purge-orphans box",
-		"purge":    "0s zrepl s1 \n 0s tool-prune s1 \n 0s tool-snapshot s1 \n 70s mend-baseless \n 70s purge a",
+		"purge":    "0s zrepl s1 \n 0s tool-prune s1 \n 0s tool-snapshot s1 \n 70s mend-baseless \n 70s mend-baseless \n 20s purge a",
 	} {
 		t.Run(name, func(t *testing.T) {
 			replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Offsite: true, ShortHold: true}, `
@@ -59,6 +60,18 @@ func TestZreplPrunesTheOwner(t *testing.T) {
 			replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, "0s tree a s1 s2 manual \n 0s calm \n"+steps)
 		})
 	}
+}
+
+func TestNewCopyTakesUpAnOrphanWithoutABase(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Offsite: true}, `
+		0s tree a s1 s2 manual
+		0s copy a box
+		30s unmanage-copy a box
+		20s zrepl s1
+		20s mend-baseless
+		20s copy a box
+		70s expect-no-failure
+	`)
 }
 
 func TestBackupOfADatasetThatSyncoidReceivesInto(t *testing.T) {
