@@ -39,6 +39,8 @@ func (c *core) finder(ctx context.Context, shareID string, when gate.When) finde
 		switch {
 		case err != nil:
 			return nil, err
+		case len(h.replicas) == 0:
+			return nil, gate.Refused(cause.Deleted, "id", "the share is being deleted or unmanaged")
 		case h.reverting && !h.isOfRevert():
 			return nil, refuseDuringRevert(h.share)
 		}

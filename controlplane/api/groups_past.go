@@ -68,7 +68,8 @@ func refuseForMember(m *tarnv1.Share, err error) error {
 // joinedLater reports whether h is the history of a member that has no state at the time because it was none yet.
 func (h *history) joinedLater() bool {
 	_, err := h.newest()
-	return err != nil && h.replicas[0].failure == "" &&
+	unanswered := len(h.replicas) > 0 && h.replicas[0].failure != ""
+	return err != nil && !unanswered &&
 		h.share.GetCreatedAt().AsTime().Add(assignment.Cadence(h.share)+snapshotSlack).After(h.at.AsTime())
 }
 

@@ -204,3 +204,13 @@ func TestForcedPromotionJustAfterTheOwnerHasDied(t *testing.T) {
 		20s wait
 	`)
 }
+
+func TestMemberLeavesWhileARevertAsksTheHosts(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		10s zfs-destroy a/m
+		10s isolate s2
+		0s revert a 5s
+	`)
+}
