@@ -116,7 +116,7 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 		return nil, refuseFor(cause.ActiveReplica, "id", "this is the active replica; unmanage the share, or promote another replica first")
 	case isFencing(s) && f.GetTargetReplicaId() == r.GetId():
 		return nil, refuseFor(cause.PromotionRunning, "id", "the replica is being promoted; wait or cancel the promotion first")
-	case tx.s.minVersion >= Version14 && f.GetRecoveringFrom() == r.GetId() && !Lends(r):
+	case tx.s.minVersion >= Version14 && f.GetRecoveringFrom() == r.GetId():
 		return nil, refuseFor(cause.Busy, "id", "the share is being recovered from this replica; wait for the recovery")
 	case r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
 		return nil, refuseFor(cause.Deleted, "status", "the replica is being deleted; its data may be gone already")
