@@ -43,7 +43,7 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 		}
 	}
 	if len(h.replicas) == 0 {
-		return nil, nil, gate.Refused(cause.NoPlace, "availability_zone", "the share has no replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", h.share.GetId())
+		return nil, nil, gate.Refused(cause.NoPlace, "availability_zone", "a clone is made beside a replica that is not off-site, and the share has none there; `tarn replica list --share %s` shows where they are", h.share.GetId())
 	}
 	state, err := h.newest()
 	if err != nil {

@@ -62,6 +62,13 @@ func (o *oracle) checkDelivery(d *delivery, s *tarnv1.Share, r *tarnv1.Replica, 
 	if !newest(source).includes(newest(received)) { // it still follows a former owner
 		return
 	}
+	if d.passed == nil { // a copy that another tool has made is sent nothing older than its newest snapshot
+		for _, pulled := range received {
+			maps.DeleteFunc(d.due, func(h *holding, _ bool) bool {
+				return o.history.offered[pulled.guid] && pulled.version.includes(h.version)
+			})
+		}
+	}
 	d.passed = newest(received)
 	maps.DeleteFunc(d.due, func(h *holding, _ bool) bool {
 		if d.passed.includes(h.version) && !has(received, h.version) && o.isWanted(h, r) {

@@ -81,3 +81,13 @@ func TestBackupOfADatasetThatSyncoidReceivesInto(t *testing.T) {
 		0s syncoid-times s1 100
 	`)
 }
+
+func TestPulledCopyIsContinuedForLong(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Offsite: true}, `
+		0s tree a s1 s2 manual
+		0s calm
+		10s offer a
+		1s copy a box
+		190s wait
+	`)
+}

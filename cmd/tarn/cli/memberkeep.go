@@ -100,8 +100,8 @@ func (a *app) printUnaffectedReplicas(ctx context.Context, member *tarnv1.Share)
 	all, _ := a.replicas(ctx, &tarnv1.ListReplicasRequest{ShareId: member.GetId()}) // the policy is set all the same
 	for _, r := range all {
 		if place := display.PlaceAmong(r, all); r.GetKeep() != "" {
-			fmt.Fprintf(a.stderr, "on %s the replica's policy %s goes first; `tarn replica set %s --keep %s` ends that\n",
-				place, r.GetKeep(), shellWord(command.Printable(member.GetName())+"/"+place), shareKeep)
+			fmt.Fprintf(a.stderr, "the copy on %s keeps its own policy %s; `tarn replica set %s --keep POLICY` changes that one\n",
+				place, r.GetKeep(), shellWord(command.Printable(member.GetName())+"/"+place))
 		}
 	}
 }

@@ -117,6 +117,11 @@ func adoptionText(found *tarnv1.ManageFinding) string {
 	return "it keeps its name, and gets the mountpoint " + command.Printable(found.GetPath())
 }
 
+// continuesCopy reports whether a dataset that the target has already becomes the copy.
+func continuesCopy(plan *tarnv1.ReplicatePlan) bool {
+	return plan.GetPreview().GetCopy() != nil || len(plan.GetPreview().GetOffers().GetContinued()) > 0
+}
+
 func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
 	policy, to := plan.GetKeep(), req.GetToHost()
 	copied := cmp.Or(c.KeepCopy, policy)
@@ -125,6 +130,8 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	printHistoryCosts(w, "the copy's", plan.GetPreview().GetCopy())
 	if n := int(plan.GetPreview().GetFinding().GetUnsentSnapshots()); c.NoHistory {
 		fmt.Fprintln(w, "  not copied: the snapshots that exist now; without --no-history they are")
+	} else if n > 0 && continuesCopy(plan) {
+		fmt.Fprintf(w, "  not copied, unless the copy has them already: %s, which its policy does not keep\n", command.Plural(n, "existing snapshot"))
 	} else if n > 0 {
 		fmt.Fprintf(w, "  not copied: %s, which the copy's policy does not keep; `--keep-copy %s` copies and keeps every snapshot\n",
 			command.Plural(n, "existing snapshot"), extraspec.KeepAll)
