@@ -233,12 +233,15 @@ func (t *Trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 	if t.last[id].state == now {
 		return nil
 	}
-	survey, _, err := t.survey(ctx, in, false)
-	if err == nil {
-		t.last[id] = lastSurvey{state: now}
-		worker.SeeOnlyMembers(survey.GetFoundCount() == 0 && len(survey.GetObstacles()) == 0, group.GetEpoch())
+	survey, unseen, err := t.survey(ctx, in, false)
+	if err != nil {
+		return err
 	}
-	return err
+	if len(unseen) == 0 { // a member whose first copy has yet to arrive is an obstacle until then
+		t.last[id] = lastSurvey{state: now}
+	}
+	worker.SeeOnlyMembers(survey.GetFoundCount() == 0 && len(survey.GetObstacles()) == 0, group.GetEpoch())
+	return nil
 }
 
 // isLost reports whether both the surveys and its worker have missed the dataset of a member for long enough.

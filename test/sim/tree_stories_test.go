@@ -214,3 +214,15 @@ func TestMemberLeavesWhileARevertAsksTheHosts(t *testing.T) {
 		0s revert a 5s
 	`)
 }
+
+func TestLossEndsAlthoughTheTreeHasGrownMeanwhile(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, FirstCopy: 5 * time.Second}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s pause-writes a
+		20s off s1
+		20s force a s2
+		5s zfs-create a/m/p
+		40s boot s1
+	`)
+}
