@@ -126,6 +126,12 @@ func (o *oracle) isUsers(h *holding) bool {
 	return is && !o.isDue(h.in, deleteSnapshot, snap)
 }
 
+// isDeletedSnapshot reports whether a state is a user's snapshot that its host may delete.
+func (o *oracle) isDeletedSnapshot(h *holding) bool {
+	snap, is := o.history.usersSnapshots[h.guid]
+	return is && o.isDue(h.in, deleteSnapshot, snap)
+}
+
 // updateInventory returns the states that the pools have lost since its last call.
 func (o *oracle) updateInventory() (gone []*holding) {
 	before := o.history.holdings
@@ -201,6 +207,7 @@ func (o *oracle) checkReason(h *holding) {
 	_, stays := o.log.Replica(d.replica)
 	switch deleted := o.isDue(d, deleteReplica, d.replica); {
 	case deleted && !d.aside:
+	case d.machine.host.offsite && !d.aside && o.isDeletedSnapshot(h): // the hold time of that order began before its arrival
 	case d.machine.host.offsite && (h.replaced.IsZero() || time.Since(h.replaced) < o.holdOf(d)-tick):
 		o.w.broken(holdTimeIsKept, "%s has destroyed %s within its hold time", d.place, o.describe(h.version))
 	case d.aside:
