@@ -91,3 +91,18 @@ func TestPulledCopyIsContinuedForLong(t *testing.T) {
 		190s wait
 	`)
 }
+
+func TestOwnerGoesOnAfterACancelledPromotionAndPruning(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		20s freeze s1
+		0s promote a s2
+		5s isolate s1
+		0s cancel a
+		1s zrepl s1
+		1s mend-disks
+		30s wait
+	`)
+}
