@@ -39,6 +39,7 @@ func (w *world) settle() {
 	if w.oracle.hadMaintenance { // a drain gets the time to remove a replica
 		w.wait(30 * time.Second)
 	}
+	w.awaitRebootedHosts()
 	var problems []*tarnv1.Problem
 	for begun := time.Now(); w.verdict == nil; w.wait(2 * time.Second) {
 		w.must(w.boot(nil)) // an agent may still have been stopping
@@ -72,6 +73,17 @@ func (w *world) settle() {
 			w.checkCommand(p)
 		}
 		ran[p.GetCommand()] = true
+	}
+}
+
+// awaitRebootedHosts lets the time pass in which the leader refuses a host that has just been reset. Until it misses that
+// host's former agent, the cluster only seems to be settled.
+func (w *world) awaitRebootedHosts() {
+	const refusedFor = 20 * time.Second
+	for _, m := range w.hosts {
+		if left := refusedFor - time.Since(m.ended); left > 0 {
+			w.wait(left)
+		}
 	}
 }
 

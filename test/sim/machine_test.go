@@ -37,6 +37,7 @@ type machine struct {
 
 	boots  int
 	booted time.Time // zero while it is off
+	ended  time.Time // when it last went off
 }
 
 func (m *machine) on() bool                   { return !m.booted.IsZero() }
@@ -146,7 +147,7 @@ func (w *world) powerOff(m *machine) {
 	}
 	synctest.Wait()
 	w.net.change(func() { w.net.powered[m.ip] = false })
-	if m.booted = (time.Time{}); m.node != nil {
+	if m.booted, m.ended = (time.Time{}), time.Now(); m.node != nil {
 		w.kill(&m.node.daemon)
 	}
 	if m.host != nil {
