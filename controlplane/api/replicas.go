@@ -111,7 +111,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		return nil, nil, err
 	}
 	verb.Replica.Offsite = settingsAt(v, share, onlyHost, req.GetOffsite())
-	verb.Replica.Keep = cmp.Or(req.GetKeep(), defaultKeepAt(v, share, onlyHost))
+	verb.Replica.Keep = cmp.Or(verb.GetReplica().GetKeep(), defaultKeepAt(v, share, onlyHost))
 	return &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: verb}}, &schedule.Request{
 		SizeGiB:          max(share.GetSizeGib(), share.GetPendingSizeGib()),
 		ShareProto:       share.GetShareProto(),
