@@ -181,7 +181,10 @@ func (s *Store) createParents(ctx context.Context, missing []string) error {
 // dropParents destroys the parents that were created for a former place of a member, if they are empty now.
 func (s *Store) dropParents(ctx context.Context, former Record) {
 	for parent := path.Dir(former.Dataset); former.Tree != "" && strings.Contains(parent, "/"); parent = path.Dir(parent) {
-		props, _ := s.cfg.Engine.Get(ctx, parent, naming.MarkContainer, zfs.PropCanMount) // one that cannot be read stays
+		props, err := s.cfg.Engine.Get(ctx, parent, naming.MarkContainer, zfs.PropCanMount) // one that cannot be read stays
+		if errors.Is(err, zfs.ErrNotExist) {                                                // a member may be released after the root of its deleted tree
+			continue
+		}
 		needed := slices.ContainsFunc(s.fellows(former.Place), func(r Record) bool { return within(r.Dataset, parent) })
 		if needed || props[naming.MarkContainer].Source != zfs.SourceLocal || props[zfs.PropCanMount].Value != "off" || s.cfg.Engine.Destroy(ctx, parent) != nil {
 			return
