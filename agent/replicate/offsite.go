@@ -5,12 +5,15 @@ import (
 	"strconv"
 
 	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // The checks in this file concern only off-site and local copies.
 
 // inRecovery reports whether this is an off-site replica of a lost share. It has no source until that is back.
-func (s *state) inRecovery() bool { return s.a.GetOffsite() != nil && s.a.GetSource() == nil }
+func (s *state) inRecovery() bool { return lacksSource(s.a) }
+
+func lacksSource(a *tarnv1.Assignment) bool { return a.GetOffsite() != nil && a.GetSource() == nil }
 
 // unnoted returns the marks that a replica has yet to set: its stays, and for a secondary the newest moment of its group
 // and, during a recovery, up to where its states have to stay.

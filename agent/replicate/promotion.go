@@ -193,9 +193,10 @@ func (w *Worker) checkedOp() string {
 	return ""
 }
 
-// lastToSend returns stream.Grant.Until. A reused head must stay the target's newest, whichever snapshots another tool takes.
+// lastToSend returns stream.Grant.Until. A promotion and a recovery wait until the target's newest snapshot is the head
+// that this replica reports, whichever snapshots another tool takes.
 func (s *state) lastToSend() zfs.GUID {
-	if demotes(s.a) && s.stopped() && s.final() {
+	if s.inRecovery() || demotes(s.a) && s.stopped() && s.final() {
 		return s.head().GUID
 	}
 	return 0

@@ -224,6 +224,9 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	if said := w.view.report; revertTarget(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
 		g.Epoch-- // the revert is not complete, so the data is still that of the previous epoch
 	}
+	if lacksSource(w.assigned) && g.Until == 0 {
+		return stream.Grant{}, fmt.Errorf("replica %s has not found the last state to recover yet: %w", w.cfg.ReplicaID, stream.ErrDenied)
+	}
 	for _, p := range w.assigned.GetPeers() {
 		if p.GetHostId() == peerHostID && (!p.GetOffsite() || w.view.mayLeaveSite || inventory.AssignedKind(w.assigned) == "") {
 			g.Replicas = append(g.Replicas, p.GetReplicaId())
