@@ -49,3 +49,21 @@ func TestMemberIsStrandedOnlyWhenBothReplicasHaveLeft(t *testing.T) {
 		}
 	}
 }
+
+func TestDatasetWhoseReplicaLeftBeforeItWasMarkedIsListed(t *testing.T) {
+	for assigned, stranded := range map[oneReplica]bool{"r": false, "": true} {
+		fs, marks := memzfs.New(1, "tank"), inventory.Marks{Share: "s", Replica: "r", Role: inventory.RolePrimary, Epoch: 1}.Properties()
+		marks[naming.MarkFormer] = "tank/a"
+		if err := fs.Create(t.Context(), "tank/tarn/.divergent/r-1", marks, true); err != nil {
+			t.Fatal(err)
+		}
+		o := &Orphans{
+			Storage: fs, Exports: &removals{}, Pools: map[string]*inventory.Pool{"tank": inventory.New(fs, "tank/tarn")},
+			Replicas: assigned, Log: slog.New(slog.DiscardHandler),
+		}
+		err := o.Sweep(t.Context())
+		if listed := len(o.Divergent()) == 1 && o.Divergent()[0].GetFormerDataset() == "tank/a"; err != nil || listed != stranded {
+			t.Errorf("with the replica %q, the divergent copies are %v: %v", assigned, o.Divergent(), err)
+		}
+	}
+}
