@@ -15,6 +15,11 @@ import (
 // responses and the preconditions of requests use the operator's value. Hosts and the leader use the
 // measured value, so a reset neither stops replication nor deletes data.
 
+// CanBeCopied reports whether a new replica could follow r.
+func CanBeCopied(r *tarnv1.Replica) bool {
+	return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && ShownStatus(r) == tarnv1.Status_STATUS_AVAILABLE
+}
+
 // ShownStatus returns the status that an operator has set for a replica, or else the measured one.
 func ShownStatus(r *tarnv1.Replica) tarnv1.Status {
 	if !atRest(r.GetStatus()) {

@@ -151,11 +151,11 @@ func activeOf(share *tarnv1.Share, siblings []*tarnv1.Replica) (*tarnv1.Replica,
 	}
 	status := tarnv1.Status_STATUS_REPLICATION_CHANGE
 	for _, r := range siblings {
-		if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
-			continue
-		}
-		if status = raftfsm.ShownStatus(r); status == tarnv1.Status_STATUS_AVAILABLE {
+		if raftfsm.CanBeCopied(r) {
 			return r, nil
+		}
+		if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+			status = raftfsm.ShownStatus(r)
 		}
 	}
 	return nil, gate.Refused(cause.OfStatus(status), "share_id", "the share has no active replica that is available; wait for it, or repair it first")

@@ -50,7 +50,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		return
 	}
 	if !t.checkPromise(s, replicas) && !complete {
-		t.addNoCopy(s, owner, copies)
+		t.addNoCopy(s, owner, replicas, copies)
 	}
 	if complete {
 		t.checkBestCopy(s, copies)
@@ -83,9 +83,12 @@ func (t *tally) hasPlaceForCopy(r *tarnv1.Replica) bool {
 	return false
 }
 
-func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarnv1.Replica) {
+func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, replicas, copies []*tarnv1.Replica) {
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s), command: "tarn replica create " + s.GetId() + " --wait"}
 	switch {
+	case len(copies) == 0 && !raftfsm.Mirrored(s) && !slices.ContainsFunc(replicas, raftfsm.CanBeCopied):
+		f.command = "tarn share show " + s.GetId()
+		t.addProblem(f, "%s has no copy, and can get one only when it is available. See `tarn share show %s`.", t.shareText(s), t.shareRef(s))
 	case len(copies) == 0 && raftfsm.Mirrored(s):
 		t.addProblem(f, "%s is unprotected: it has a single replica. Run `tarn replica create %s --wait` to make two more.", t.shareText(s), t.shareRef(s))
 	case len(copies) == 0 && raftfsm.IsMember(s):

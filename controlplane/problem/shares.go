@@ -79,7 +79,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	}
 	active, report := r.GetId() == s.GetFencing().GetOwnerReplicaId(), t.lastReport(r)
 	if !active || serving.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_ERROR { // otherwise checkServing has reported the error
-		t.checkReplicaError(s, r, report.GetError())
+		t.checkReplicaError(s, r, report)
 	}
 	t.checkRulesAndSnapshots(s, r, report)
 	t.checkDurability(s, r, report)
@@ -149,8 +149,8 @@ func (t *tally) lastReport(r *tarnv1.Replica) *tarnv1.ReplicaReport {
 
 // checkReplicaError adds a problem for the error that a replica's host reports, or else for the stored
 // one.
-func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv1.ReplicaError) {
-	e, inError := cmp.Or(reported, r.GetError()), r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
+func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
+	e, inError := cmp.Or(report.GetError(), r.GetError()), r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
 	away := e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE || e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE
 	if e == nil && !inError || away && t.mayRest(s, r) {
 		return
@@ -171,7 +171,15 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *
 	default:
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
+	if e != nil && isCatchingUp(report) { // the advice of the stored error could now do harm
+		t.addProblem(f, "%s had an error, and is catching up. See `tarn replica show %s`.", t.replicaText(s, r), t.replicaRef(s, r))
+		return
+	}
 	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(cmp.Or(e.GetMessage(), "its host has given no cause")), t.replicaRef(s, r))
+}
+
+func isCatchingUp(report *tarnv1.ReplicaReport) bool {
+	return report.GetError() == nil && (report.GetTransfer() != nil || report.GetHeadGuid() != 0)
 }
 
 // mayRest reports whether a replica may be away, and has not missed its RPO. That of a new one counts from its creation.
