@@ -108,7 +108,8 @@ func (w *world) checkStillWorks(s *tarnv1.Share) {
 		w.within(time.Minute, o.service.allInSync)
 		if target := o.replicaOn(s, copies[0]); target != nil && target != o.ownerOf(o.share(name)) {
 			expect(step{event: "promote", args: []string{name, o.placeOf(target).String()}}, func() bool {
-				return o.ownerOf(o.share(name)).GetId() == target.GetId() && o.serves(o.share(name))
+				now := o.share(name)
+				return o.ownerOf(now).GetId() == target.GetId() && o.serves(now) && o.log.ShareStatus(now) == tarnv1.Status_STATUS_AVAILABLE
 			})
 		}
 	}
