@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"iter"
+	"testing"
 
 	"pgregory.net/rapid"
 
@@ -25,6 +26,8 @@ func Chaos(t *rapid.T) (machine *FSM, command func()) {
 			n.try(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{
 				Id: "n1-r1", Status: rapid.SampledFrom([]tarnv1.Status{available, deleting, tarnv1.Status_STATUS_ERROR}).Draw(t, "status"), Gone: rapid.Bool().Draw(t, "gone"),
 			}}})
+		case 3, 4:
+			n.try(randomCheckpoint(t))
 		default:
 			n.f.Apply(n.entry(randomVerb(t)))
 		}
@@ -59,4 +62,25 @@ func (v *View) Counts() Counts {
 		}
 	}
 	return c
+}
+
+// randomCheckpoint returns new heads, perhaps beside a change that ends a right or alters it.
+func randomCheckpoint(t *rapid.T) *raftv1.Transitions {
+	id := rapid.SampledFrom([]string{"rep-r1", "rep-r2", "single-r1", "lag-r1"}).Draw(t, "replica")
+	all := &raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: id, HeadGuid: new(rapid.Uint64Range(0, 5).Draw(t, "head"))}}}
+	switch share := rapid.SampledFrom([]string{"rep", "single", "lag"}).Draw(t, "share"); rapid.IntRange(0, 3).Draw(t, "beside") {
+	case 0:
+		all.Shares = []*raftv1.ShareTransition{{Id: share, ForeignEpoch: 7}}
+	case 1:
+		all.Replicas[0].Status = tarnv1.Status_STATUS_ERROR
+	}
+	return all
+}
+
+// Checkpoints is a machine whose share rep gets a new head at each call of checkpoint.
+func Checkpoints(t *testing.T) (machine *FSM, checkpoint func(guid uint64)) {
+	n := busyWorld(t)
+	return n.f, func(guid uint64) {
+		n.move(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: "rep-r1", HeadGuid: &guid}}})
+	}
 }

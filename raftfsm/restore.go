@@ -122,7 +122,7 @@ func newLoader(h *raftv1.SnapshotHeader) *loader {
 	s.recent = newRecentChanges(s.index)
 	tx := begin(s)
 	// Track no watches while loading; finish creates one for each host.
-	tx.touchedShares, tx.touchedHosts = nil, nil
+	tx.touchedShares, tx.touchedHosts, tx.newHeads = nil, nil, nil
 	return &loader{tx: tx, strings: map[string]string{}, kept: KeptChains{}}
 }
 

@@ -59,3 +59,17 @@ func TestShortRenewalAgreesWithTheFullOne(t *testing.T) {
 		t.Errorf("%d short renewals and %d ended rights: the test shows nothing", short, ended)
 	}
 }
+
+func TestCheckpointChangesAssignmentsAndNoStamp(t *testing.T) {
+	machine, checkpoint := raftfsm.Checkpoints(t)
+	checkpoint(1)
+	before := machine.View()
+	checkpoint(2)
+	for _, r := range before.ReplicasOfShare("rep") {
+		revision, _ := before.HostRevision(r.GetHostId())
+		shares, _ := machine.View().HostChanges(r.GetHostId(), revision)
+		if !assignment.Unchanged(machine.View(), r.GetHostId(), before.HostStamp(r.GetHostId())) || len(shares) != 1 {
+			t.Errorf("%s has to renew in full, or hears of %v", r.GetHostId(), shares)
+		}
+	}
+}

@@ -285,6 +285,9 @@ func (c *control) apply(state, cmd uint16) uint16 {
 	if again := c.state(f.View()); again != next || first.Err == nil && second.Err != nil {
 		c.breaks("I10 Idempotent: %v applied twice: %v", c.commands.get(cmd), second.Err)
 	}
+	if err := c.rules.agreeAfterCheckpoint(before, f); err != nil {
+		c.breaks("%v, after %v and a checkpoint", err, c.commands.get(cmd))
+	}
 	c.applied[key] = next
 	return next
 }

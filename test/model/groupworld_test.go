@@ -139,6 +139,7 @@ func (m *groupMachine) apply(state uint16, cmd *raftv1.Command) uint16 {
 		applyTo(f, cmd)
 		m.broken = cmp.Or(m.broken, m.rules.shortRenewalsAgree(before, f.View()))
 		m.applied[string(key)] = m.state(f.View())
+		m.broken = cmp.Or(m.broken, m.rules.agreeAfterCheckpoint(before, f))
 	}
 	return m.applied[string(key)]
 }

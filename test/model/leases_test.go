@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 
 	"tarn/agent/lease"
 	"tarn/controlplane/assignment"
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -186,6 +188,17 @@ func (t timer) aged(lags bool) timer {
 		t.age++
 	}
 	return t
+}
+
+// agreeAfterCheckpoint is shortRenewalsAgree for a step that a checkpoint of all heads follows. That keeps the revision for
+// short renewals, and must not bring back the one before the step. It changes f.
+func (r *rules) agreeAfterCheckpoint(before *raftfsm.View, f *raftfsm.FSM) error {
+	stepped, heads := f.View(), &raftv1.Transitions{}
+	for rep := range stepped.Replicas() {
+		heads.Replicas = append(heads.Replicas, &raftv1.ReplicaTransition{Id: rep.GetId(), HeadGuid: new(rep.GetHeadGuid() + 1)})
+	}
+	applyTo(f, command(heads))
+	return cmp.Or(r.shortRenewalsAgree(before, f.View()), r.shortRenewalsAgree(stepped, f.View()))
 }
 
 // shortRenewalsAgree holds each step of the log to the law that a short renewal grants what a full one would. A revision
