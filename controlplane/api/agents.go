@@ -170,11 +170,11 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	}
 	s.Count("report", "taken", 1)
 	req.Replicas = slices.DeleteFunc(req.GetReplicas(), func(r *tarnv1.ReplicaReport) bool { return onOtherHost(v, r.GetReplicaId(), req.GetHostId()) })
-	full := s.Soft.Report(req, time.Now())
+	full := s.Soft.ReportOfAge(req, gate.ReportAge(ctx), time.Now())
 	out := &tarnv1.ReportResponse{WantFull: full, TakesUnchanged: true, Inquiries: s.Soft.Inquiries(req.GetHostId())}
 	out.Revocations, out.SentAt = s.revocations.listIfChanged(v, req.GetRevocationsDigest()), timestamppb.Now()
 	if full {
-		out.FullAfter = durationpb.New(s.Soft.Turn(req.GetHostId(), time.Now()))
+		out.FullAfter = durationpb.New(s.Soft.Turn(req.GetHostId(), replicasOn(v, req.GetHostId()), time.Now()))
 	}
 	periodic := req.GetFull() || req.GetRestUnchanged()
 	if periodic {
@@ -186,10 +186,19 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	if periodic {
 		out.Connections = s.connections.exchange(v, req)
 	}
-	if req.GetGossip().GetRunning() {
+	if req.GetGossip().GetRunning() || req.GetGossip().GetWantsKey() {
 		out.Gossip = s.Gossip.Orders(req.GetGossip())
 	}
 	return out, nil
+}
+
+func replicasOn(v *raftfsm.View, hostID string) (sum int) {
+	h, _ := v.Host(hostID)
+	for _, p := range h.GetPools() {
+		_, replicas := v.PoolProvisioned(hostID, p.GetName())
+		sum += replicas
+	}
+	return sum
 }
 
 // onOtherHost reports whether the replica belongs to a host other than hostID. Reports about such

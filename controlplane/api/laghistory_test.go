@@ -30,9 +30,9 @@ func TestLagHistory(t *testing.T) {
 	api.RecordLags(s.FSM.View(), s.Soft, start.Add(11*time.Second))
 	h := history()
 	points := h.GetReplicas()[0].GetPoints()
-	if !h.GetSince().AsTime().Equal(start) || len(points) != 3 || !points[0].GetLagIsMinimum() || points[1].GetLag() != nil ||
+	if !h.GetSince().AsTime().Equal(start) || len(points) != 3 || !points[0].GetLagIsMinimum() || points[1].GetLag().AsDuration() != 70*time.Second ||
 		points[2].GetLag().AsDuration() != 71*time.Second {
-		t.Errorf("want a lower bound, a gap, and the reported lag plus the report's age: %v", h)
+		t.Errorf("want a lower bound, the lag of the skipped interval, and the reported lag plus the report's age: %v", h)
 	}
 	s.Soft.Lead(time.Now())
 	if h := history(); h.GetSince() != nil || len(h.GetReplicas()[0].GetPoints()) != 0 {

@@ -25,9 +25,8 @@ import (
 )
 
 const (
-	// maxRequest is the size limit of a request in bytes. Requests of agents may have up to maxReport.
+	// maxRequest is the size limit of a request in bytes. Requests of agents may have up to gate.MaxReport.
 	maxRequest = 4 << 20
-	maxReport  = 64 << 20
 	// compressFrom is the size in bytes from which responses are compressed. Most are smaller.
 	compressFrom = 16 << 10
 )
@@ -94,6 +93,8 @@ type Config struct {
 	// Behind describes the members that are too old for the cluster to raise its command version.
 	Behind func() []string
 	Upkeep Upkeep
+	// Surveys is optional.
+	Surveys *Surveys
 	// Signs is filled by WatchSilentServers.
 	Signs *SignsOfLife
 	// OtherRules describes the members that use a different authorization policy.
@@ -201,7 +202,7 @@ func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
 	mux.Handle(tarnv1connect.NewHostServiceHandler(&hosts{c}, people))
 	mux.Handle(tarnv1connect.NewOperatorServiceHandler(&operators{core: c}, common, gate.Lenient()))
 	mux.Handle(tarnv1connect.NewJoinServiceHandler(&joins{core: c, limit: rate.NewLimiter(5, 10)}, common))
-	agents := connect.WithHandlerOptions(chain, connect.WithReadMaxBytes(maxReport), connect.WithCompressMinBytes(compressFrom))
+	agents := connect.WithHandlerOptions(chain, connect.WithReadMaxBytes(gate.MaxReport), connect.WithCompressMinBytes(compressFrom))
 	mux.Handle(tarnv1connect.NewAgentServiceHandler(&agentService{core: c, election: newElectionWait(c.Cluster)}, agents))
 }
 

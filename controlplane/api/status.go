@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"tarn/controlplane/gate"
@@ -13,13 +14,16 @@ import (
 // GetStatus implements tarnv1connect.OperatorServiceHandler. People of a project
 // see the counts of their project; agents and control nodes see no counts.
 func (s *operators) GetStatus(ctx context.Context, req *tarnv1.GetStatusRequest) (*tarnv1.ClusterStatus, error) {
+	asked := time.Now()
 	v, err := s.read(ctx, req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	in, out := s.statusInput(v, gate.From(ctx))
-	problem.Fill(in, out)
-	return out, nil
+	found, err := s.survey(ctx, v, gate.From(ctx), forPeople)
+	if err != nil {
+		return nil, err
+	}
+	return found.statusSince(asked), nil
 }
 
 // statusInput returns the input for the search for problems, and a status that describes the control plane.
@@ -49,20 +53,26 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	return in, out
 }
 
-// CountProblems is problem.Count for an operator. Call it on the leader only.
+// CountProblems returns an operator's counts of problems, and problem.Findings.Explained. Call it on the leader only.
 func CountProblems(cfg Config) ([]*tarnv1.ProblemCount, map[tarnv1.ProblemKind]int) {
-	return problem.Count((&core{Config: cfg}).statusInput(cfg.State.View(), gate.Caller{Grant: gate.Operator}))
+	found := operatorsSurvey(cfg, cfg.State.View(), forPeople)
+	return found.status.GetProblemCounts(), found.Explained
 }
 
 // AllProblems returns every problem that GetStatus would count for an operator, the most important
-// first. Call it on the leader only.
+// first. The caller must not change them. Call it on the leader only.
 func AllProblems(cfg Config, v *raftfsm.View) []*tarnv1.Problem {
-	return problem.All((&core{Config: cfg}).statusInput(v, gate.Caller{Grant: gate.Operator}))
+	return slices.Clone(operatorsSurvey(cfg, v, forNotifier).All)
+}
+
+func operatorsSurvey(cfg Config, v *raftfsm.View, times reuse) *survey {
+	found, _ := (&core{Config: cfg}).survey(context.Background(), v, gate.Caller{Grant: gate.Operator}, times) // that context never ends
+	return found
 }
 
 // LeaderProblems returns the problem NO_LEADER if GetStatus on this node would show it to an operator.
 func LeaderProblems(cfg Config, v *raftfsm.View) []*tarnv1.Problem {
 	in, out := (&core{Config: cfg}).statusInput(v, gate.Caller{}) // such a caller sees no other problem
 	out.Node, _ = cfg.Quorum.Node()                               // nil while the node is stopping
-	return problem.All(in, out)
+	return problem.Find(in, out).All
 }

@@ -26,6 +26,8 @@ const (
 	pingAfter   = 3 * time.Second
 	ackTimeout  = 3 * time.Second
 	pingTimeout = 12 * time.Second
+	// longestRenewal is the lease.renew of a large cluster, which is also the Attempt of its agents.
+	longestRenewal = 5 * time.Second
 )
 
 // newTransport returns an HTTP/2 transport over TLS that pings idle connections, so that a long poll
@@ -50,11 +52,11 @@ func (c Config) dialInTime(ctx context.Context, network, address string) (net.Co
 	return dial.Func(c.Dial).Within(ctx, dialTimeout, network, address)
 }
 
-// dialWithAckLimit calls DialTLS, and sets ackTimeout. A caller with longer attempts may have a slow line, and gets none.
+// dialWithAckLimit calls DialTLS, and sets ackTimeout. A caller with longer attempts than a renewal may have a slow line, and gets none.
 func (c Config) dialWithAckLimit(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := c.DialTLS(ctx, network, address)
 	secure, ok := conn.(*tls.Conn)
-	if err != nil || !ok || c.Attempt > ackTimeout {
+	if err != nil || !ok || c.Attempt > longestRenewal {
 		return conn, err
 	}
 	if socket, ok := secure.NetConn().(syscall.Conn); ok {

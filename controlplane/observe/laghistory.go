@@ -40,6 +40,14 @@ func newLagPoint(o *tarnv1.ReplicaObservation) lagPoint {
 	return p
 }
 
+// before returns the lag that a replica had at least, some time before it had p. It is unknown if p is shorter than that time.
+func (p lagPoint) before(d time.Duration) lagPoint {
+	if less := lagPoint(d/lagUnit) << 1; p >= noLag+less {
+		return p - less
+	}
+	return 0
+}
+
 func (p lagPoint) message() *tarnv1.LagPoint {
 	if p == 0 {
 		return &tarnv1.LagPoint{}
@@ -83,31 +91,41 @@ func (h *LagHistory) Record(now time.Time, sample iter.Seq2[string, *tarnv1.Repl
 	defer h.mu.Unlock()
 	before := h.end()
 	h.advance(now)
+	first := h.used - 1 // the first interval that has no sample yet, or else the last
+	if !before.IsZero() {
+		first = min(first, max(0, int(before.Sub(h.since)/h.interval)))
+	}
 	h.moving = map[string]struct{}{}
 	for id, o := range sample {
-		h.add(id, newLagPoint(o))
+		h.add(id, newLagPoint(o), first, now)
 	}
 	if h.end().Equal(before) {
 		return
 	}
 	for _, s := range h.replicas {
-		if s.idle {
-			s.points[h.used-1] = max(s.points[h.used-1], noLag)
+		for i := first; s.idle && i < h.used; i++ {
+			s.points[i] = max(s.points[i], noLag)
 		}
 	}
 }
 
 // end returns when the last interval ends.
-func (h *LagHistory) end() time.Time { return h.since.Add(time.Duration(h.used) * h.interval) }
+func (h *LagHistory) end() time.Time { return h.endOf(h.used - 1) }
 
-func (h *LagHistory) add(id string, point lagPoint) {
+func (h *LagHistory) endOf(i int) time.Time { return h.since.Add(time.Duration(i+1) * h.interval) }
+
+// add stores a point in the last interval. The intervals from first on, which a busy leader has skipped, get the lag that
+// follows from it.
+func (h *LagHistory) add(id string, point lagPoint, first int, now time.Time) {
 	points := h.replicas[id].points
 	if points == nil && point == 0 {
 		return
 	} else if points == nil {
 		points = new([lagPoints]lagPoint)
 	}
-	points[h.used-1] = max(points[h.used-1], point)
+	for i := first; i < h.used; i++ {
+		points[i] = max(points[i], point.before(max(0, now.Sub(h.endOf(i)))))
+	}
 	if h.replicas[id] = (lagSeries{points, point == noLag}); point > noLag {
 		h.moving[id] = struct{}{}
 	}

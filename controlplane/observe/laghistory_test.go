@@ -75,3 +75,18 @@ func TestIdleCopyNeedsNoSamples(t *testing.T) {
 		t.Errorf("want three points without lag, and then a gap: %v", got)
 	}
 }
+
+func TestLagHistoryFillsTheIntervalsThatABusyLeaderSkips(t *testing.T) {
+	h, start := newLagHistory(), time.Unix(1e9, 0)
+	for _, passed := range []time.Duration{0, 17 * time.Second} {
+		h.Record(start.Add(passed), maps.All(map[string]*tarnv1.ReplicaObservation{
+			"dead": {Lag: durationpb.New(time.Minute + passed)}, "idle": {Lag: durationpb.New(0)},
+		}))
+	}
+	_, _, points := h.Of([]*tarnv1.Replica{{Id: "dead"}, {Id: "idle"}})
+	for i, want := range []time.Duration{60, 70, 75, 77} {
+		if got := points[0][i].GetLag().AsDuration(); got != want*time.Second || points[1][i].GetLag() == nil {
+			t.Errorf("interval %d has %s and %v", i, got, points[1][i])
+		}
+	}
+}

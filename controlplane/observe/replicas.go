@@ -36,15 +36,15 @@ func (t replicaTable) get(id string, hosts map[string]*HostSeen) *ReplicaSeen {
 		return nil
 	}
 	if h := hosts[row.seen.HostID]; h != nil && !row.seen.Stale && h.confirmed.After(row.seen.At) {
-		return row.seen.repeated(h.confirmed)
+		return row.seen.repeated(h.confirmed, h.confirmedAge)
 	}
 	return row.seen
 }
 
 // repeated returns the result of newSeen for the same report at a later time.
-func (r ReplicaSeen) repeated(at time.Time) *ReplicaSeen {
+func (r ReplicaSeen) repeated(at time.Time, age time.Duration) *ReplicaSeen {
 	if r.At = at; r.Report.GetLag() != nil {
-		r.lagAt, r.equalAt = at, at.Add(-r.lag)
+		r.lagAt, r.lagAge, r.equalAt = at, age, at.Add(-r.lag)
 	} else if r.Report.GetWritable() {
 		r.equalAt = at
 	}

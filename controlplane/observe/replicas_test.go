@@ -20,7 +20,7 @@ func TestConfirmedReportEqualsARepeatedOne(t *testing.T) {
 			r.Lag = durationpb.New(time.Duration(rnd.IntN(9)) * time.Second)
 		}
 		seen, now = newSeen("h", r, seen, now), now.Add(time.Second)
-		if got, want := seen.repeated(now), newSeen("h", r, seen, now); !reflect.DeepEqual(got, want) {
+		if got, want := seen.repeated(now, 0), newSeen("h", r, seen, now); !reflect.DeepEqual(got, want) {
 			t.Fatalf("got %+v, want %+v", got, want)
 		}
 	}

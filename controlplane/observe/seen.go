@@ -26,6 +26,8 @@ type ReplicaSeen struct {
 	lag      time.Duration
 	lagAt    time.Time
 	lagEpoch uint64
+	// lagAge is the known age of the report with the lag, when that arrived.
+	lagAge time.Duration
 	// Unmeasured is since when its reports have had no lag, or zero.
 	Unmeasured time.Time
 	// equalAt is when the replica was last known to have the share's live data, or zero if that is
@@ -88,7 +90,7 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 	case old == nil || old.HostID != hostID || r.GetHeadGuid() == 0:
 	case r.GetObservedEpoch() == 0, r.GetObservedEpoch() == old.lagEpoch,
 		r.GetObservedEpoch() > old.lagEpoch && r.GetHeadGuid() == old.Report.GetHeadGuid():
-		seen.lag, seen.lagAt, seen.lagEpoch = old.lag, old.lagAt, old.lagEpoch
+		seen.lag, seen.lagAt, seen.lagEpoch, seen.lagAge = old.lag, old.lagAt, old.lagEpoch, old.lagAge
 	}
 	return seen
 }

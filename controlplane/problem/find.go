@@ -43,32 +43,25 @@ type Input struct {
 	KeepsOldStates func(hostID string, off time.Duration) bool
 }
 
-// Fill adds the counts and the problems to a status, which describes the control plane already.
-func Fill(in Input, out *tarnv1.ClusterStatus) {
-	t := newTally(in, out)
-	t.checkAll()
-	t.problems.Fill(out)
+// Findings are the problems of a cluster.
+type Findings struct {
+	// All has every problem, the most important first. A status lists only the first ones.
+	All []*tarnv1.Problem
+	// Explained counts the problems of each kind that follow from a host that is down.
+	Explained map[tarnv1.ProblemKind]int
 }
 
-// Count returns the counts of Fill, and how many problems of each kind follow from a host that is down.
-func Count(in Input, status *tarnv1.ClusterStatus) (all []*tarnv1.ProblemCount, explained map[tarnv1.ProblemKind]int) {
+// Find adds the counts and the problems to a status, which describes the control plane already.
+func Find(in Input, status *tarnv1.ClusterStatus) Findings {
 	t := newTally(in, status)
-	t.explained = map[tarnv1.ProblemKind]int{}
 	t.checkAll()
 	t.problems.Fill(status)
-	return status.GetProblemCounts(), t.explained
-}
-
-// All returns every problem that Fill would count, the most important first.
-func All(in Input, status *tarnv1.ClusterStatus) []*tarnv1.Problem {
-	t := newTally(in, status)
-	t.problems.Unlimited = true
-	t.checkAll()
-	return t.problems.All()
+	return Findings{All: t.problems.All(), Explained: t.explained}
 }
 
 func newTally(in Input, out *tarnv1.ClusterStatus) *tally {
 	t := &tally{Input: in, out: out, now: time.Now(), unserved: unserved{}, told: map[groupProblem]bool{}, routine: map[hostPool]int64{}}
+	t.explained = map[tarnv1.ProblemKind]int{}
 	t.names = sync.OnceValue(t.shareNames)
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return in.Soft.Snapshot(t.now, in.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share, []*tarnv1.Replica) reconcile.Shortfall {
@@ -112,7 +105,7 @@ type tally struct {
 	names     func() map[string]int
 	problems  List
 	unserved  unserved
-	explained map[tarnv1.ProblemKind]int // see Count
+	explained map[tarnv1.ProblemKind]int // see Findings
 	// zones has the hosts of each zone, and lost the zones that are down. Only operators get them.
 	zones map[string][]*tarnv1.Host
 	lost  map[string]*lostZone

@@ -61,6 +61,9 @@ func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
 func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	fmt.Fprintf(w, "cluster %s  leader %s  term %d  index %d\n",
 		s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"), s.GetTerm(), s.GetAppliedIndex())
+	if age := s.GetAge().AsDuration(); age >= time.Second {
+		fmt.Fprintf(w, "age       %s: in a large cluster, one status serves all callers for some seconds\n", age.Round(time.Second))
+	}
 	machines := len(s.GetRaftServers()) > 0 // Raft servers are hidden from project members
 	if machines {
 		fmt.Fprintf(w, "hosts     %d up, %d down, %d disabled\n", s.GetHostsUp(), s.GetHostsDown(), s.GetHostsDisabled())

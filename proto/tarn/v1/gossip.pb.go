@@ -290,7 +290,9 @@ type GossipState struct {
 	// Why the member could not install a newer keyring.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	// Digest of the roster that the member uses; empty if it has none.
-	RosterDigest  []byte `protobuf:"bytes,6,opt,name=roster_digest,json=rosterDigest,proto3" json:"roster_digest,omitempty"`
+	RosterDigest []byte `protobuf:"bytes,6,opt,name=roster_digest,json=rosterDigest,proto3" json:"roster_digest,omitempty"`
+	// The member is configured for gossip, and has no key yet.
+	WantsKey      bool `protobuf:"varint,7,opt,name=wants_key,json=wantsKey,proto3" json:"wants_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -365,6 +367,13 @@ func (x *GossipState) GetRosterDigest() []byte {
 		return x.RosterDigest
 	}
 	return nil
+}
+
+func (x *GossipState) GetWantsKey() bool {
+	if x != nil {
+		return x.WantsKey
+	}
+	return false
 }
 
 // GossipOrders carries the keyring and the roster that a member lacks according to its GossipState.
@@ -776,14 +785,15 @@ const file_tarn_v1_gossip_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"Q\n" +
 	"\fGossipRoster\x12)\n" +
 	"\x05peers\x18\x01 \x03(\v2\x13.tarn.v1.GossipPeerR\x05peers\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\"\xac\x01\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"\xc9\x01\n" +
 	"\vGossipState\x12\x18\n" +
 	"\arunning\x18\x01 \x01(\bR\arunning\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12#\n" +
-	"\rroster_digest\x18\x06 \x01(\fR\frosterDigest\"o\n" +
+	"\rroster_digest\x18\x06 \x01(\fR\frosterDigest\x12\x1b\n" +
+	"\twants_key\x18\a \x01(\bR\bwantsKey\"o\n" +
 	"\fGossipOrders\x120\n" +
 	"\akeyring\x18\x01 \x01(\v2\x16.tarn.v1.GossipKeyringR\akeyring\x12-\n" +
 	"\x06roster\x18\x02 \x01(\v2\x15.tarn.v1.GossipRosterR\x06roster\"\xe2\x01\n" +

@@ -1435,8 +1435,10 @@ type ClusterStatus struct {
 	ThirdVote bool `protobuf:"varint,241,opt,name=third_vote,json=thirdVote,proto3" json:"third_vote,omitempty"`
 	// Shares whose owners keep serving when they cannot reach the control plane.
 	SharesServedInIsolation int32 `protobuf:"varint,242,opt,name=shares_served_in_isolation,json=sharesServedInIsolation,proto3" json:"shares_served_in_isolation,omitempty"`
-	unknownFields           protoimpl.UnknownFields
-	sizeCache               protoimpl.SizeCache
+	// How long ago this status was made. Only a large cluster sets it: its operators share one status for some seconds.
+	Age           *durationpb.Duration `protobuf:"bytes,770,opt,name=age,proto3" json:"age,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterStatus) Reset() {
@@ -1754,6 +1756,13 @@ func (x *ClusterStatus) GetSharesServedInIsolation() int32 {
 		return x.SharesServedInIsolation
 	}
 	return 0
+}
+
+func (x *ClusterStatus) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
 }
 
 type RaftServer struct {
@@ -4006,8 +4015,13 @@ type ControlNode struct {
 	OriginalAddress string `protobuf:"bytes,621,opt,name=original_address,json=originalAddress,proto3" json:"original_address,omitempty"`
 	// The logs that the node has put aside after two takeovers, and that the leader has yet to take up.
 	DiscardedLogIds []string `protobuf:"bytes,700,rep,name=discarded_log_ids,json=discardedLogIds,proto3" json:"discarded_log_ids,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// IP:port of the node in the gossip ring; empty if it takes no part.
+	GossipAddress string `protobuf:"bytes,770,opt,name=gossip_address,json=gossipAddress,proto3" json:"gossip_address,omitempty"`
+	// Gossip addresses of those reach_ids that did not answer the node over TCP, and over UDP.
+	GossipUnreachedTcp []string `protobuf:"bytes,771,rep,name=gossip_unreached_tcp,json=gossipUnreachedTcp,proto3" json:"gossip_unreached_tcp,omitempty"`
+	GossipUnreachedUdp []string `protobuf:"bytes,772,rep,name=gossip_unreached_udp,json=gossipUnreachedUdp,proto3" json:"gossip_unreached_udp,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ControlNode) Reset() {
@@ -4113,6 +4127,27 @@ func (x *ControlNode) GetOriginalAddress() string {
 func (x *ControlNode) GetDiscardedLogIds() []string {
 	if x != nil {
 		return x.DiscardedLogIds
+	}
+	return nil
+}
+
+func (x *ControlNode) GetGossipAddress() string {
+	if x != nil {
+		return x.GossipAddress
+	}
+	return ""
+}
+
+func (x *ControlNode) GetGossipUnreachedTcp() []string {
+	if x != nil {
+		return x.GossipUnreachedTcp
+	}
+	return nil
+}
+
+func (x *ControlNode) GetGossipUnreachedUdp() []string {
+	if x != nil {
+		return x.GossipUnreachedUdp
 	}
 	return nil
 }
@@ -4540,7 +4575,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1dListAvailabilityZonesResponse\x12H\n" +
 	"\x12availability_zones\x18\x01 \x03(\v2\x19.tarn.v1.AvailabilityZoneR\x11availabilityZones\"J\n" +
 	"\x10GetStatusRequest\x126\n" +
-	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\x9f\r\n" +
+	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\xcd\r\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -4590,7 +4625,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x04node\x18\xf0\x01 \x01(\v2\x14.tarn.v1.ControlNodeR\x04node\x12\x1e\n" +
 	"\n" +
 	"third_vote\x18\xf1\x01 \x01(\bR\tthirdVote\x12<\n" +
-	"\x1ashares_served_in_isolation\x18\xf2\x01 \x01(\x05R\x17sharesServedInIsolation\"\xbc\x01\n" +
+	"\x1ashares_served_in_isolation\x18\xf2\x01 \x01(\x05R\x17sharesServedInIsolation\x12,\n" +
+	"\x03age\x18\x82\x06 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xbc\x01\n" +
 	"\n" +
 	"RaftServer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -4760,7 +4796,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x06ca_key\x18\x06 \x01(\fB\x04\xe0\xe0\x18\x01R\x05caKey\x12,\n" +
 	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile\"-\n" +
 	"\x0eGetNodeRequest\x12\x1b\n" +
-	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\x95\x03\n" +
+	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xa3\x04\n" +
 	"\vControlNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12,\n" +
@@ -4772,7 +4808,10 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05lease\x18\x92\x04 \x01(\v2\x13.tarn.v1.LeaseTimesR\x05lease\x12\x1b\n" +
 	"\binstance\x18\xec\x04 \x01(\tR\binstance\x12*\n" +
 	"\x10original_address\x18\xed\x04 \x01(\tR\x0foriginalAddress\x12+\n" +
-	"\x11discarded_log_ids\x18\xbc\x05 \x03(\tR\x0fdiscardedLogIds\"\xa9\x02\n" +
+	"\x11discarded_log_ids\x18\xbc\x05 \x03(\tR\x0fdiscardedLogIds\x12&\n" +
+	"\x0egossip_address\x18\x82\x06 \x01(\tR\rgossipAddress\x121\n" +
+	"\x14gossip_unreached_tcp\x18\x83\x06 \x03(\tR\x12gossipUnreachedTcp\x121\n" +
+	"\x14gossip_unreached_udp\x18\x84\x06 \x03(\tR\x12gossipUnreachedUdp\"\xa9\x02\n" +
 	"\n" +
 	"LeaseTimes\x125\n" +
 	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12-\n" +
@@ -5008,135 +5047,136 @@ var file_tarn_v1_operator_proto_depIdxs = []int32{
 	71,  // 31: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
 	62,  // 32: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
 	53,  // 33: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	62,  // 34: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	19,  // 35: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	62,  // 36: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	72,  // 37: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	59,  // 38: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	73,  // 39: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	74,  // 40: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	62,  // 41: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	62,  // 42: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	62,  // 43: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
-	59,  // 44: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	34,  // 45: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	72,  // 46: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	72,  // 47: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	75,  // 48: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	59,  // 49: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	75,  // 50: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	19,  // 51: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	19,  // 52: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	19,  // 53: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	72,  // 54: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
-	76,  // 55: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	77,  // 56: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
-	78,  // 57: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	79,  // 58: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	80,  // 59: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	78,  // 60: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	72,  // 61: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	19,  // 62: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	55,  // 63: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	54,  // 64: tarn.v1.ControlNode.lease:type_name -> tarn.v1.LeaseTimes
-	62,  // 65: tarn.v1.LeaseTimes.duration:type_name -> google.protobuf.Duration
-	62,  // 66: tarn.v1.LeaseTimes.wait:type_name -> google.protobuf.Duration
-	62,  // 67: tarn.v1.LeaseTimes.renew:type_name -> google.protobuf.Duration
-	62,  // 68: tarn.v1.LeaseTimes.margin:type_name -> google.protobuf.Duration
-	62,  // 69: tarn.v1.LeaseTimes.enforcement:type_name -> google.protobuf.Duration
-	72,  // 70: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	64,  // 71: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
-	81,  // 72: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,   // 73: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	81,  // 74: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,   // 75: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,   // 76: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,   // 77: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	7,   // 78: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
-	7,   // 79: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
-	82,  // 80: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
-	82,  // 81: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
-	82,  // 82: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
-	10,  // 83: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
-	81,  // 84: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	11,  // 85: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
-	12,  // 86: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	15,  // 87: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	83,  // 88: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
-	17,  // 89: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	20,  // 90: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	22,  // 91: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	23,  // 92: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	24,  // 93: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	32,  // 94: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	81,  // 95: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	26,  // 96: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	28,  // 97: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	30,  // 98: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	39,  // 99: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	31,  // 100: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	35,  // 101: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	38,  // 102: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	41,  // 103: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	42,  // 104: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	44,  // 105: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	45,  // 106: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	46,  // 107: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	84,  // 108: tarn.v1.OperatorService.ExchangeDiscardedLogs:input_type -> tarn.v1.ExchangeDiscardedLogsRequest
-	52,  // 109: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	56,  // 110: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	56,  // 111: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
-	48,  // 112: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	49,  // 113: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	57,  // 114: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
-	61,  // 115: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,   // 116: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	61,  // 117: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	61,  // 118: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	61,  // 119: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,   // 120: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	9,   // 121: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
-	9,   // 122: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
-	85,  // 123: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
-	85,  // 124: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
-	85,  // 125: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
-	61,  // 126: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
-	86,  // 127: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	86,  // 128: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
-	13,  // 129: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	16,  // 130: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	87,  // 131: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
-	18,  // 132: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	21,  // 133: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 134: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	21,  // 135: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	25,  // 136: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	33,  // 137: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	86,  // 138: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	27,  // 139: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	29,  // 140: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	37,  // 141: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	40,  // 142: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	37,  // 143: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	36,  // 144: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	75,  // 145: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	75,  // 146: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	43,  // 147: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	88,  // 148: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	88,  // 149: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	47,  // 150: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	89,  // 151: tarn.v1.OperatorService.ExchangeDiscardedLogs:output_type -> tarn.v1.ExchangeDiscardedLogsResponse
-	53,  // 152: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	53,  // 153: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	53,  // 154: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
-	51,  // 155: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	50,  // 156: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	50,  // 157: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
-	115, // [115:158] is the sub-list for method output_type
-	72,  // [72:115] is the sub-list for method input_type
-	72,  // [72:72] is the sub-list for extension type_name
-	72,  // [72:72] is the sub-list for extension extendee
-	0,   // [0:72] is the sub-list for field type_name
+	62,  // 34: tarn.v1.ClusterStatus.age:type_name -> google.protobuf.Duration
+	62,  // 35: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	19,  // 36: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	62,  // 37: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	72,  // 38: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	59,  // 39: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	73,  // 40: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	74,  // 41: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	62,  // 42: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 43: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	62,  // 44: tarn.v1.RenewUserRequest.overlap:type_name -> google.protobuf.Duration
+	59,  // 45: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	34,  // 46: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	72,  // 47: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	72,  // 48: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	75,  // 49: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	59,  // 50: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	75,  // 51: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	19,  // 52: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	19,  // 53: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	19,  // 54: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	72,  // 55: tarn.v1.HelloResponse.authority_ends_at:type_name -> google.protobuf.Timestamp
+	76,  // 56: tarn.v1.HelloResponse.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	77,  // 57: tarn.v1.HelloResponse.system_disk:type_name -> tarn.v1.DiskTrouble
+	78,  // 58: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	79,  // 59: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	80,  // 60: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	78,  // 61: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	72,  // 62: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	19,  // 63: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	55,  // 64: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	54,  // 65: tarn.v1.ControlNode.lease:type_name -> tarn.v1.LeaseTimes
+	62,  // 66: tarn.v1.LeaseTimes.duration:type_name -> google.protobuf.Duration
+	62,  // 67: tarn.v1.LeaseTimes.wait:type_name -> google.protobuf.Duration
+	62,  // 68: tarn.v1.LeaseTimes.renew:type_name -> google.protobuf.Duration
+	62,  // 69: tarn.v1.LeaseTimes.margin:type_name -> google.protobuf.Duration
+	62,  // 70: tarn.v1.LeaseTimes.enforcement:type_name -> google.protobuf.Duration
+	72,  // 71: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	64,  // 72: tarn.v1.OtherNode.sign_of_life:type_name -> tarn.v1.SignOfLife
+	81,  // 73: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,   // 74: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	81,  // 75: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,   // 76: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,   // 77: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,   // 78: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,   // 79: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	7,   // 80: tarn.v1.HostService.FailOverZone:input_type -> tarn.v1.FailOverHostRequest
+	82,  // 81: tarn.v1.HostService.Evacuate:input_type -> tarn.v1.MoveSharesRequest
+	82,  // 82: tarn.v1.HostService.FailBack:input_type -> tarn.v1.MoveSharesRequest
+	82,  // 83: tarn.v1.HostService.Rebalance:input_type -> tarn.v1.MoveSharesRequest
+	10,  // 84: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	81,  // 85: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11,  // 86: tarn.v1.HostService.RemoveLostHost:input_type -> tarn.v1.RemoveLostHostRequest
+	12,  // 87: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	15,  // 88: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	83,  // 89: tarn.v1.HostService.ListZones:input_type -> tarn.v1.ListZonesRequest
+	17,  // 90: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	20,  // 91: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	22,  // 92: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	23,  // 93: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	24,  // 94: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	32,  // 95: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	81,  // 96: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	26,  // 97: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	28,  // 98: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	30,  // 99: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	39,  // 100: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	31,  // 101: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	35,  // 102: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	38,  // 103: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	41,  // 104: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	42,  // 105: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	44,  // 106: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	45,  // 107: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	46,  // 108: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	84,  // 109: tarn.v1.OperatorService.ExchangeDiscardedLogs:input_type -> tarn.v1.ExchangeDiscardedLogsRequest
+	52,  // 110: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	56,  // 111: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	56,  // 112: tarn.v1.OperatorService.CheckTakeOver:input_type -> tarn.v1.TakeOverRequest
+	48,  // 113: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	49,  // 114: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	57,  // 115: tarn.v1.JoinService.RenewEnded:input_type -> tarn.v1.RenewEndedRequest
+	61,  // 116: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,   // 117: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	61,  // 118: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	61,  // 119: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	61,  // 120: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,   // 121: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,   // 122: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	9,   // 123: tarn.v1.HostService.FailOverZone:output_type -> tarn.v1.FailOverHostResponse
+	85,  // 124: tarn.v1.HostService.Evacuate:output_type -> tarn.v1.MoveSharesResponse
+	85,  // 125: tarn.v1.HostService.FailBack:output_type -> tarn.v1.MoveSharesResponse
+	85,  // 126: tarn.v1.HostService.Rebalance:output_type -> tarn.v1.MoveSharesResponse
+	61,  // 127: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	86,  // 128: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	86,  // 129: tarn.v1.HostService.RemoveLostHost:output_type -> tarn.v1.Empty
+	13,  // 130: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	16,  // 131: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	87,  // 132: tarn.v1.HostService.ListZones:output_type -> tarn.v1.ListZonesResponse
+	18,  // 133: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	21,  // 134: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 135: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	21,  // 136: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	25,  // 137: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	33,  // 138: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	86,  // 139: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	27,  // 140: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	29,  // 141: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	37,  // 142: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	40,  // 143: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	37,  // 144: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	36,  // 145: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	75,  // 146: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	75,  // 147: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	43,  // 148: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	88,  // 149: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	88,  // 150: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	47,  // 151: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	89,  // 152: tarn.v1.OperatorService.ExchangeDiscardedLogs:output_type -> tarn.v1.ExchangeDiscardedLogsResponse
+	53,  // 153: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	53,  // 154: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	53,  // 155: tarn.v1.OperatorService.CheckTakeOver:output_type -> tarn.v1.ControlNode
+	51,  // 156: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	50,  // 157: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	50,  // 158: tarn.v1.JoinService.RenewEnded:output_type -> tarn.v1.RenewResponse
+	116, // [116:159] is the sub-list for method output_type
+	73,  // [73:116] is the sub-list for method input_type
+	73,  // [73:73] is the sub-list for extension type_name
+	73,  // [73:73] is the sub-list for extension extendee
+	0,   // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
