@@ -69,7 +69,8 @@ func (o *oracle) checkClients() {
 	for _, m := range o.mounts {
 		l, group := o.ledgerOf(m.share), o.shareWith(o.groupOf(m.share))
 		isEnding := isStopped(group) || o.shareWith(m.share).GetFencing().GetEpoch() != m.epoch
-		if l.writer != m || time.Since(l.servedSince) < exportTime(group) || isEnding {
+		isAdmitted := o.service.hosts[m.machine].admittedBoot == m.machine.boots
+		if l.writer != m || time.Since(l.servedSince) < exportTime(group) || isEnding || !isAdmitted {
 			continue
 		}
 		for client, rule := range o.denials.allowed {

@@ -213,12 +213,17 @@ func (o *oracle) checkReason(h *holding) {
 	case d.aside:
 		o.w.broken(historyIsKept, "%s has destroyed %s in the divergent copy %s", d.place, o.describe(h.version), d.name)
 	case o.whyKept(h) == "":
-	case d.active && d.machine.host.wasFull && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
+	case o.mayShed(d) && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
 	case !d.distant && (!stays || time.Since(o.history.lastDeleting[d.replica]) < removalTime):
 		o.history.inherited = append(o.history.inherited, h)
 	default:
 		o.w.broken(historyIsKept, "%s has destroyed %s, %s", d.place, o.describe(h.version), o.whyKept(h))
 	}
+}
+
+// mayShed reports whether a dataset is that of an owner whose pool has been full. It may have become that since the last look.
+func (o *oracle) mayShed(d *dataset) bool {
+	return d.machine.host.wasFull && (d.active || o.shareWith(d.share).GetFencing().GetOwnerReplicaId() == d.replica)
 }
 
 // whyKept returns why a state has to stay, or "".
@@ -248,7 +253,10 @@ func (o *oracle) checkInherited(byPerson bool) {
 		}
 		standsIn := func(other *holding) bool {
 			periodic := !h.foreign && !o.isUsers(h) && other.guid != 0 && other.in.share == h.in.share
-			return !other.in.distant && (other.version == h.version || periodic && replaces(other))
+			if other.in.distant { // a full owner sheds the states that such a copy has
+				return other.version == h.version && !o.isUsers(h) && o.hasFullOwner(h.in.share)
+			}
+			return other.version == h.version || periodic && replaces(other)
 		}
 		if why != "" && o.history.has(standsIn) {
 			return false
@@ -258,4 +266,9 @@ func (o *oracle) checkInherited(byPerson bool) {
 		}
 		return true
 	})
+}
+
+func (o *oracle) hasFullOwner(shareID string) bool {
+	s := o.shareWith(shareID)
+	return s != nil && o.hostOf(o.ownerOf(s)).host.wasFull
 }

@@ -21,9 +21,18 @@ type revert struct {
 	to    *version
 }
 
+func (r revert) isIn(s *tarnv1.Share) bool {
+	return slices.ContainsFunc(s.GetFencing().GetLineage(), func(e *tarnv1.LineageEntry) bool { return e.GetReverted() && e.GetEpoch() == r.epoch })
+}
+
 // noteReverts demands that each new revert in the log goes to a state that an operator has chosen. That of one instant is
 // committed together with its promotion, and has a law of its own.
 func (o *oracle) noteReverts() {
+	for _, r := range o.doubtfulReverts {
+		if r.isIn(o.shareWith(r.share)) && !slices.Contains(o.reverts, r) {
+			o.reverts = append(o.reverts, r)
+		}
+	}
 	for s := range o.log.Shares() {
 		lineage := s.GetFencing().GetLineage()
 		for i, e := range lineage {

@@ -264,6 +264,12 @@ func (s *service) goesOnWithoutLeader(share *tarnv1.Share, f *shareFacts) bool {
 	if f.confirmedBoot != owner.boots || !owner.works() || stopsOnIsolation(share) {
 		return false
 	}
+	localElsewhere := func(r *tarnv1.Replica) bool {
+		return r.GetOffsite() != nil && o.hostOf(r) != owner && !o.hostOf(r).host.offsite
+	}
+	if s.w.cluster.hasThirdVote() && len(copies) == 0 && slices.ContainsFunc(o.log.ReplicasOfShare(share.GetId()), localElsewhere) {
+		return false // it could take over, and is not asked
+	}
 	valid := func(m *machine) bool { return time.Now().Before(m.host.certificateEnd()) }
 	pledges := func(m *machine) bool {
 		return m.works() && s.w.linked(owner, m) && !s.hosts[m].unsure && valid(m) && valid(owner)

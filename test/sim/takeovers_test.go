@@ -25,7 +25,7 @@ func (o *oracle) tookOver(survivor, other *machine) {
 			o.voidedLog = &voidedLog{from: o.absentSince}
 		}
 		o.voidedLog.to, o.log = time.Now(), survivor.node.state.View()
-		o.reverts = nil
+		o.reverts, o.doubtfulReverts = nil, append(o.doubtfulReverts, o.reverts...)
 		clear(o.promisedSnapshots)
 		clear(o.history.deliveries)
 		clear(o.service.shares)
