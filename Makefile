@@ -139,9 +139,9 @@ bench-zfs: ## The figures of real ZFS beside the plain pipe, syncoid and zrepl.
 	test/bench/zfs
 
 .PHONY: bench-scale
-bench-scale: build ## Real control-plane nodes with simulated hosts: HOSTS=1000 REPLICAS=20000 STRETCH=1.
+bench-scale: build ## Real control-plane nodes with simulated hosts: HOSTS=1000 REPLICAS=20000 STRETCH=1 STEPS=rest,zone.
 	go test -run '^$$' -bench Fleet -benchtime 1x -timeout 2h ./test/scale -args $(if $(HOSTS),-hosts $(HOSTS)) $(if $(REPLICAS),-replicas $(REPLICAS)) \
-	  $(if $(STRETCH),-stretch $(STRETCH))
+	  $(if $(STRETCH),-stretch $(STRETCH)) $(if $(STEPS),-steps $(STEPS)) $(if $(WRITES),-writes $(WRITES))
 
 .PHONY: bench-pause
 bench-pause: ## The pause of a tree's promotion on the kernel's ZFS and NFS, beside plain commands: MEMBERS=30.
