@@ -42,6 +42,7 @@ type registration struct {
 	network  map[string]string // network capabilities last registered
 	mirrors  *mirrors
 	mirrored string // the value of writableFeature that was last registered
+	gossiped string // the gossip address that was last registered
 }
 
 // registeredLease is the part of the lease that a registration needs.
@@ -61,7 +62,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	if host.Offsite = r.cfg.Offsite.Enabled; host.GetOffsite() {
 		host.Address = ""
 	}
-	r.network = r.networkFeatures(ctx)
+	r.network, r.gossiped = r.networkFeatures(ctx), host.GetGossipAddress()
 	maps.Copy(host.Capabilities, r.network)
 	r.mirrored = r.mirrors.feature(ctx)
 	host.Capabilities[writableFeature] = r.mirrored
@@ -204,7 +205,7 @@ func (r *registration) networkFeatures(ctx context.Context) map[string]string {
 	return r.network
 }
 
-// Run registers the host again whenever its pools, storage, NFS server or interfaces may have changed,
+// Run registers the host again whenever its pools, storage, NFS server, interfaces or gossip address may have changed,
 // until ctx ends.
 func (r *registration) Run(ctx context.Context) error {
 	known := r.exports
@@ -216,7 +217,7 @@ func (r *registration) Run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 			now := exportFeatures(r.cfg.Export.Server)
-			if maps.Equal(now, known) && maps.Equal(r.networkFeatures(ctx), r.network) && r.mirrors.feature(ctx) == r.mirrored {
+			if maps.Equal(now, known) && maps.Equal(r.networkFeatures(ctx), r.network) && r.mirrors.feature(ctx) == r.mirrored && r.ring.IsAt(r.gossiped) {
 				continue
 			}
 			known = now

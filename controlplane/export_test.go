@@ -27,6 +27,9 @@ func (n *Node) GossipSays(id string) gossip.State {
 	return 0
 }
 
+// GossipHasAnswered reports whether a host has answered the last probe.
+func (n *Node) GossipHasAnswered(id string) bool { return n.gossip.HasAnswered(id) }
+
 // GossipOrders are what a member is told that knows nothing.
 func (n *Node) GossipOrders() *tarnv1.GossipOrders { return n.gossip.Orders(nil) }
 

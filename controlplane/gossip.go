@@ -15,19 +15,15 @@ import (
 func (n *Node) openGossip() error {
 	var err error
 	n.gossip, err = control.New(control.Config{
-		Self:    consensus.Server{ID: n.id, Addr: n.cfg.Advertise},
-		KeyFile: n.cfg.Gossip.KeyFile,
+		Self:  consensus.Server{ID: n.id, Addr: n.cfg.Advertise},
+		Table: n.cfg.Gossip,
 		Ring: gossip.Config{
-			Bind:      n.cfg.Gossip.Bind,
-			Advertise: n.cfg.Gossip.Advertise,
-			Label:     n.material.Identity().Cluster,
-			Profile:   gossip.Profile(n.cfg.Gossip.Profile),
-			Refused:   func(_ gossip.Member, err error) { n.counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc() },
-			Notify:    n.heardGossip,
-			Admit:     identity.NewAdmission(identity.GossipLimits()).Admit,
-			Logger:    n.log,
+			Label:   n.material.Identity().Cluster,
+			Refused: func(_ gossip.Member, err error) { n.counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc() },
+			Notify:  n.heardGossip,
+			Admit:   identity.NewAdmission(identity.GossipLimits()).Admit,
+			Logger:  n.log,
 		},
-		Join:    n.cfg.Gossip.Join,
 		View:    n.fsm.View,
 		Reports: n.soft,
 		Servers: n.consensus.Servers,

@@ -105,6 +105,7 @@ func TestHostThatDoesNotAnswerIsKnown(t *testing.T) {
 	if host := shown(); host.GetUnreachableAt() != nil {
 		t.Errorf("while it answers: %v", host)
 	}
+	h.await("the leader has probed it", func() bool { return node.GossipHasAnswered(id) })
 	stop()
 	h.await("it is unreachable", func() bool { return shown().GetUnreachableAt() != nil })
 	status, err := op.Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})

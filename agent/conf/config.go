@@ -243,7 +243,7 @@ func (c Config) Defaults() Config {
 	c.Helper.User = cmp.Or(c.Helper.User, "tarn-agent")
 	c.Helper.DataDir = cmp.Or(c.Helper.DataDir, "/var/lib/tarn-helper")
 	c.Export.Server = cmp.Or(c.Export.Server, ExportNone)
-	c.Gossip = c.Gossip.Defaults(c.PKIDir)
+	c.Gossip = c.Gossip.Defaults(c.PKIDir, c.Listen, config.AgentGossipPort)
 	c.Admin.Listen = cmp.Or(c.Admin.Listen, "127.0.0.1:7411")
 	c.Lease.Duration = cmp.Or(c.Lease.Duration, 10*time.Second)
 	c.Lease.Renew = cmp.Or(c.Lease.Renew, 2*time.Second)

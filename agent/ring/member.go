@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -17,13 +18,12 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
-	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // ringStart is how long a registration waits for the ring's address.
-const ringStart = 2 * time.Second
+const ringStart = 500 * time.Millisecond
 
 // Member is this host's membership in the gossip ring. The ring's keys and the list of allowed
 // members come from the control plane, over mutual TLS.
@@ -142,6 +142,9 @@ func (p *Member) Address(ctx context.Context) string {
 	return p.ring.Addr()
 }
 
+// IsAt reports whether address is still the result of Address. It does not wait.
+func (p *Member) IsAt(address string) bool { return p == nil || p.ring.Addr() == address }
+
 // Config connects the ring to the rest of the agent.
 type Config struct {
 	Host            conf.Config
@@ -158,7 +161,7 @@ type Config struct {
 }
 
 // Run takes part in the ring until ctx ends.
-func (p *Member) Run(ctx context.Context) error { return loop.IgnoreCanceled(ctx, p.ring.Run(ctx)) }
+func (p *Member) Run(ctx context.Context) error { return p.ring.Keep(ctx) }
 
 // New prepares the host's gossip membership. It returns nil if gossip is not configured.
 func New(c Config) (*Member, error) {
@@ -166,18 +169,9 @@ func New(c Config) (*Member, error) {
 	if cfg.Gossip.Bind == "" {
 		return nil, nil
 	}
-	file, err := gossip.OpenKeyFile(cfg.Gossip.KeyFile)
-	if err != nil {
-		return nil, err
-	}
-	keys := file.Keyring().Keys
-	if len(keys) == 0 {
-		return nil, errors.New("gossip.bind needs a key in " + cfg.Gossip.KeyFile)
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), hostparts.CallTimeout)
 	defer cancel()
 	p := &Member{
-		file:    file,
 		revoked: c.Revoked,
 		learn:   c.Learn,
 		members: c.Counters.GossipMembers,
@@ -188,19 +182,46 @@ func New(c Config) (*Member, error) {
 			Capabilities: capabilityHash(c.Capabilities(ctx)), Pools: uint32(len(cfg.Pools)),
 		},
 	}
-	p.ring, err = gossip.New(gossip.Config{
-		Bind: cfg.Gossip.Bind, Advertise: cfg.Gossip.Advertise, Key: keys[0], OtherKeys: keys[1:], Label: c.Cluster,
-		Profile: gossip.Profile(cfg.Gossip.Profile), Peers: func() []string { return p.peers(cfg.Gossip.Join) },
-		Meta: p.meta, Accept: p.accept,
-		Refused: func(_ gossip.Member, err error) { c.Counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc() },
-		Notify:  p.notify, Admit: identity.NewAdmission(identity.GossipLimits()).Admit, Logger: cfg.Logger,
+	var err error
+	p.file, p.ring, err = gossip.Open(cfg.Gossip, gossip.Config{
+		Label: c.Cluster, Meta: p.meta, Accept: p.accept, Notify: p.notify, Logger: cfg.Logger,
+		Locate: func(ctx context.Context) string { return ownHost(ctx, cfg) },
+		Peers:  func() []string { return p.peers(cfg.Gossip.Join) },
+		Refused: func(m gossip.Member, err error) {
+			c.Counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc()
+			p.followMove(m, err)
+		},
+		Admit: identity.NewAdmission(identity.GossipLimits()).Admit,
 	})
 	if err != nil {
 		return nil, err
 	}
-	metrics.RegisterGossipKeys(c.Registry, func() int { return len(file.Keyring().Keys) })
-	file.Attach(p.ring)
+	metrics.RegisterGossipKeys(c.Registry, func() int { return len(p.file.Keyring().Keys) })
 	return p, nil
+}
+
+// ownHost returns the host's address in the ring. One for replication may be on a cable that others do not reach, so a
+// host with two takes the one from which it reaches the control plane.
+func ownHost(ctx context.Context, cfg conf.Config) string {
+	if !cfg.HasTwoAddresses() {
+		return cfg.ReplicationHost()
+	}
+	for _, node := range cfg.Join {
+		if conn, err := cfg.Dial.Within(ctx, time.Second, "udp", node); err == nil { // no packet is sent
+			host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
+			_ = conn.Close()
+			return host
+		}
+	}
+	return cfg.ReplicationHost()
+}
+
+// followMove tries the new address of a control-plane node that was refused for it. Only that node can send the roster
+// that admits it, and its certificate shows whether it is genuine.
+func (p *Member) followMove(m gossip.Member, refusal error) {
+	if errors.Is(refusal, gossip.ErrAddress) && m.Meta.Role == gossip.RoleControl && m.Meta.APIAddress != "" {
+		p.learn([]string{m.Meta.APIAddress}, "")
+	}
 }
 
 // Announce updates the capability hash in this host's gossip metadata after a registration.

@@ -20,6 +20,8 @@ type Gossip interface {
 	// Rotate begins a key rotation on behalf of the actor by. A rotation that is under way continues,
 	// and keeps its original actor.
 	Rotate(ctx context.Context, by string) error
+	// Reach fills in the gossip fields of a node's description. It probes the members with those ids.
+	Reach(ctx context.Context, ids []string, out *tarnv1.ControlNode)
 	// Keys returns the progress of the members, as far as this leader knows it.
 	Keys() *tarnv1.GossipKeys
 }

@@ -36,6 +36,7 @@ func (s *operators) GetNode(ctx context.Context, req *tarnv1.GetNodeRequest) (*t
 	if err != nil {
 		return nil, err
 	}
+	s.Gossip.Reach(ctx, req.GetReachIds(), node)
 	for _, id := range req.GetReachIds() {
 		host, _ := s.State.View().Host(id)
 		address := host.GetAddress()

@@ -1,11 +1,13 @@
 package gossip
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"time"
 
@@ -20,7 +22,11 @@ const (
 	ProfileLocal Profile = "local" // all members on one machine
 	ProfileLAN   Profile = "lan"   // one site; the default
 	ProfileWAN   Profile = "wan"   // several regions, or tunnels with a small MTU
+	ProfileQuiet Profile = "quiet" // any network, with few wake-ups; the leader's probes find dead hosts
 )
+
+// tunnelPacket is a size in bytes that fits tunnels, encryption included.
+const tunnelPacket = 1200
 
 // keySize makes the ring's encryption AES-256.
 const keySize = 32
@@ -28,12 +34,16 @@ const keySize = 32
 // Config configures a Ring. Bind, Key, Label, Meta and Logger are required.
 type Config struct {
 	Bind      string   // IP:port to listen on, UDP and TCP; port 0 picks one
-	Advertise string   // IP:port that others use; empty: as bound
+	Advertise string   // IP:port that others use; empty: by Locate, or as bound
 	Key       []byte   // 32 bytes, the same in the whole cluster
 	OtherKeys [][]byte // accepted too, while keys are rotated; see Keyring
 	Label     string   // cluster id; packets of other clusters are ignored
 	Profile   Profile
 	Meta      Meta // Meta.HostID is the member's name, and never changes
+	// AwaitsKey allows an empty Key. The ring then starts only after SetKeys.
+	AwaitsKey bool
+	// Locate returns the name or IP address at which others reach this member. May be nil.
+	Locate func(context.Context) string
 	// Peers returns the addresses (host:port) of members that should be in the ring. It is called at
 	// startup and then every Rejoin, so that the halves of a ring find each other after a long
 	// partition. It must not block. May be nil.
@@ -61,7 +71,7 @@ type Config struct {
 
 func (c Config) check() error {
 	switch {
-	case len(c.Key) != keySize:
+	case len(c.Key) != keySize && !(c.AwaitsKey && len(c.Key) == 0):
 		return fmt.Errorf("gossip config: key of %d bytes, want %d", len(c.Key), keySize)
 	case c.Label == "" || len(c.Label) > memberlist.LabelMaxSize:
 		return fmt.Errorf("gossip config: label of %d bytes, want 1 to %d", len(c.Label), memberlist.LabelMaxSize)
@@ -102,6 +112,15 @@ func (c Config) memberlist() (*memberlist.Config, error) {
 	return mc, nil
 }
 
+// locate returns the IP address of Locate's answer. IPv4 comes first, as it does for most connections.
+func (c Config) locate(ctx context.Context) (string, error) {
+	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", c.Locate(ctx))
+	if err != nil {
+		return "", fmt.Errorf("find own gossip address: %w", err)
+	}
+	return ips[max(0, slices.IndexFunc(ips, func(ip net.IP) bool { return ip.To4() != nil }))].String(), nil
+}
+
 func (p Profile) memberlist() (*memberlist.Config, error) {
 	switch p {
 	case ProfileLocal:
@@ -112,10 +131,14 @@ func (p Profile) memberlist() (*memberlist.Config, error) {
 		return mc, nil
 	case ProfileWAN:
 		mc := memberlist.DefaultWANConfig()
-		mc.UDPBufferSize = 1200 // fits tunnels, encryption included
+		mc.UDPBufferSize = tunnelPacket
+		return mc, nil
+	case ProfileQuiet:
+		mc := memberlist.DefaultWANConfig()
+		mc.UDPBufferSize, mc.GossipInterval, mc.ProbeTimeout = tunnelPacket, 2*time.Second, 500*time.Millisecond
 		return mc, nil
 	}
-	return nil, fmt.Errorf("gossip config: unknown profile %q, want local, lan or wan", p)
+	return nil, fmt.Errorf("gossip config: unknown profile %q, want local, lan, wan or quiet", p)
 }
 
 func splitAddr(addr string) (string, int, error) {

@@ -57,12 +57,12 @@ func (f *KeyFile) Problem() error {
 	return f.problem
 }
 
-// Take installs k if it is newer than the current key ring, and reports whether it did. It writes the
+// Take installs k if it is newer than the current key ring, or the ring has none, and reports whether it did. It writes the
 // file first, so that keys confirmed to the leader survive a crash.
 func (f *KeyFile) Take(k Keyring) (taken bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !k.NewerThan(f.keyring) {
+	if wanted := f.ring != nil && len(f.keyring.Keys) == 0; !wanted && !k.NewerThan(f.keyring) {
 		return false, nil
 	}
 	f.problem = f.take(k)

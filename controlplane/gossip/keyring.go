@@ -31,8 +31,8 @@ const (
 // Keyring is the content of a key file: the first key encrypts, all decrypt. Members
 // whose key rings are at most one step apart understand each other.
 type Keyring struct {
-	// Number rises with each step of a rotation. 0 marks a hand-written file, which is never
-	// distributed to other members.
+	// Number rises with each step of a rotation. 0 marks a hand-written file, which
+	// replaces no other member's keys.
 	Number uint64
 	Phase  Phase
 	Keys   [][]byte // 32 bytes each

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,10 +22,10 @@ import (
 var ErrNotRunning = errors.New("gossip is not running")
 
 const (
-	alonePause    = time.Second            // between join attempts while this host is alone
-	defaultRejoin = 30 * time.Second       // between rounds over Config.Peers
-	selfChecks    = 3                      // attempts to reach itself over UDP
-	connectTime   = 750 * time.Millisecond // timeout of the TCP probe in Answers
+	alonePause    = time.Second      // between join attempts while this host is alone
+	defaultRejoin = 30 * time.Second // between rounds over Config.Peers
+	// maxJoins bounds such a round. Each join exchanges the whole list of members.
+	maxJoins = 4
 )
 
 // Ring is this host's membership in the gossip ring. Its methods may be called at any time from any
@@ -59,18 +58,23 @@ func New(cfg Config) (*Ring, error) {
 	return r, r.storeMeta(cfg.Meta)
 }
 
-// Run gossips until ctx ends, then returns nil. It may be called once. It does
-// not announce that the host leaves: a restart is no departure.
-// It fails if the address cannot be bound or UDP does not reach it.
+// Run gossips until ctx ends, then returns nil. It does not announce that the host leaves: a restart is no departure.
+// It fails without a key, if the address cannot be bound, or if UDP does not reach it. Only then may it be called again.
 func (r *Ring) Run(ctx context.Context) error {
-	list, err := r.create()
+	if len(r.keys.GetKeys()) == 0 {
+		return errNoKey // memberlist would not encrypt
+	}
+	list, err := r.create(ctx)
 	if err != nil {
 		return err
 	}
 	defer r.shutdown(list)
-	if err := r.selfCheck(list); err != nil {
-		return err
+	// With only TCP, the host would alternate between joining and failing every half minute.
+	addr := list.LocalNode().Address()
+	if err := r.ping(r.cfg.Meta.HostID, addr, pings); err != nil {
+		return fmt.Errorf("gossip over UDP does not reach %s: %w", addr, err)
 	}
+	r.addr.Store(&addr)
 	close(r.ready)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return r.deliver(ctx) })
@@ -78,8 +82,11 @@ func (r *Ring) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-func (r *Ring) create() (*memberlist.Memberlist, error) {
+func (r *Ring) create(ctx context.Context) (*memberlist.Memberlist, error) {
 	mc, err := r.cfg.memberlist()
+	if err == nil && r.cfg.Advertise == "" && r.cfg.Locate != nil {
+		mc.AdvertiseAddr, err = r.cfg.locate(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -103,9 +110,7 @@ func (r *Ring) create() (*memberlist.Memberlist, error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	addr := list.LocalNode().Address()
 	r.list = list
-	r.addr.Store(&addr)
 	return list, nil
 }
 
@@ -116,21 +121,6 @@ func (r *Ring) shutdown(list *memberlist.Memberlist) {
 	if err := list.Shutdown(); err != nil {
 		r.cfg.Logger.Warn("gossip did not shut down cleanly", "err", err)
 	}
-}
-
-// selfCheck pings this host's own address, and returns an error if UDP is blocked. With only TCP, the
-// host would alternate between joining and failing every half minute.
-func (r *Ring) selfCheck(list *memberlist.Memberlist) error {
-	target, err := net.ResolveUDPAddr("udp", r.Addr())
-	if err != nil {
-		return fmt.Errorf("parse own gossip address: %w", err)
-	}
-	for range selfChecks {
-		if _, err = list.Ping(r.cfg.Meta.HostID, target); err == nil {
-			return nil
-		}
-	}
-	return fmt.Errorf("gossip over UDP does not reach %s: %w", target, err)
 }
 
 // deliver hands events to Config.Notify, outside memberlist's locks.
@@ -182,29 +172,32 @@ func (r *Ring) rejoin(ctx context.Context) error {
 	return nil
 }
 
-// Again asks the ring to rejoin all its peers soon. Call it when they may have begun to accept this
+// Again asks the ring to rejoin its peers soon. Call it when they may have begun to accept this
 // host, or this host them.
 func (r *Ring) Again() { loop.Wake(r.again) }
 
-// missing returns the peers' addresses at which no live member is known. If all is set, it returns all
-// peers but this host.
+// missing returns up to maxJoins addresses of peers at which no live member is known. If all is set, it fills up with
+// others.
 func (r *Ring) missing(all bool) []string {
 	if r.cfg.Peers == nil {
 		return nil
 	}
-	alive := map[string]bool{r.Addr(): true}
+	alive := map[string]bool{}
 	for _, m := range r.Members() {
-		if m.State == StateAlive && !all {
-			alive[m.Addr] = true
+		alive[m.Addr] = alive[m.Addr] || m.State == StateAlive
+	}
+	var absent, present []string
+	peers := r.cfg.Peers()
+	for _, i := range rand.Perm(len(peers)) {
+		switch addr := peers[i]; {
+		case addr == r.Addr():
+		case !alive[addr]:
+			absent = append(absent, addr)
+		case all:
+			present = append(present, addr)
 		}
 	}
-	var out []string
-	for _, addr := range r.cfg.Peers() {
-		if !alive[addr] {
-			out = append(out, addr)
-		}
-	}
-	return out
+	return append(absent, present...)[:min(len(absent)+len(present), maxJoins)]
 }
 
 func (r *Ring) alone() bool {
@@ -256,23 +249,6 @@ func (r *Ring) Join(addrs []string) error {
 	return nil
 }
 
-// Answers reports whether a member responds now to a ping or, failing that, accepts a TCP connection.
-// The kernel accepts the connection, so a member that is merely busy counts as responding.
-func (r *Ring) Answers(ctx context.Context, m Member) bool {
-	if list, err := r.running(); err == nil {
-		if addr, err := net.ResolveUDPAddr("udp", m.Addr); err == nil {
-			if _, err := list.Ping(m.Name, addr); err == nil {
-				return true
-			}
-		}
-	}
-	conn, err := (&net.Dialer{Timeout: connectTime}).DialContext(ctx, "tcp", m.Addr)
-	if err == nil {
-		_ = conn.Close() // nothing was written
-	}
-	return err == nil
-}
-
 // Members returns a copy of all members seen since start, this host included,
 // by name. Those that failed or left stay listed; those that Accept refuses by now do not.
 func (r *Ring) Members() []Member { return r.table.list() }
@@ -312,6 +288,9 @@ func (r *Ring) SetKeys(keys [][]byte) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if len(r.keys.GetKeys()) == 0 {
+		defer r.Again() // Keep waits for the first key
+	}
 	for _, key := range keys {
 		if err := r.keys.AddKey(key); err != nil {
 			return fmt.Errorf("add gossip key: %w", err)

@@ -43,7 +43,7 @@ func (p Phase) message() tarnv1.GossipPhase {
 // not gossip.
 func (f *KeyFile) State(ring *Ring) *tarnv1.GossipState {
 	k := f.Keyring()
-	out := &tarnv1.GossipState{Running: ring != nil, Number: k.Number, Digest: k.Digest()}
+	out := &tarnv1.GossipState{Running: ring != nil && len(k.Keys) > 0, WantsKey: ring != nil && len(k.Keys) == 0, Number: k.Number, Digest: k.Digest()}
 	if err := f.Problem(); err != nil {
 		out.Error = err.Error()
 	}
@@ -58,13 +58,13 @@ func (k Keyring) Has(state *tarnv1.GossipState) bool {
 	return state.GetNumber() == k.Number && bytes.Equal(state.GetDigest(), k.Digest())
 }
 
-// Offer returns k as a message if it is newer than the key ring in a member's state, and nil
-// otherwise.
+// Offer returns k as a message if it is newer than the key ring in a member's state, or if the member has none. Otherwise
+// it returns nil.
 func (k Keyring) Offer(state *tarnv1.GossipState) *tarnv1.GossipKeyring {
-	if len(k.Keys) == 0 || k.Number == 0 || k.Has(state) {
+	if len(k.Keys) == 0 || k.Number == 0 && !state.GetWantsKey() || k.Has(state) {
 		return nil
 	}
-	if k.Number > state.GetNumber() || k.Number == state.GetNumber() && bytes.Compare(k.Digest(), state.GetDigest()) > 0 {
+	if state.GetWantsKey() || k.Number > state.GetNumber() || k.Number == state.GetNumber() && bytes.Compare(k.Digest(), state.GetDigest()) > 0 {
 		return k.Message()
 	}
 	return nil

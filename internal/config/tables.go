@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"io"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,21 +13,36 @@ import (
 // Gossip configures the membership protocol through which nodes and agents see each other. It provides
 // only hints; both work without it.
 type Gossip struct {
-	// Bind is IP:port, UDP and TCP. Empty: no gossip.
+	// Enabled gives the other keys defaults that follow the daemon's own address, and takes the key from the leader.
+	Enabled bool `toml:"enabled"`
+	// Bind is IP:port, UDP and TCP. Empty without Enabled: no gossip.
 	Bind string `toml:"bind"`
-	// Advertise is IP:port that others use. Default: as bound.
+	// Advertise is IP:port that others use. Default: as bound, or with Enabled the daemon's address.
 	Advertise string `toml:"advertise"`
 	// KeyFile holds 32 bytes, raw or in base64 or hex, the same in the whole
 	// cluster. Default: gossip.key in the PKI directory.
 	KeyFile string `toml:"key_file"`
 	// Join names members, host:port.
 	Join []string `toml:"join"`
-	// Profile is local, lan (default) or wan.
+	// Profile is local, lan, wan or quiet. Default: lan, or with Enabled quiet.
 	Profile string `toml:"profile"`
 }
 
-// Defaults returns g with defaults in place of zero values.
-func (g Gossip) Defaults(pkiDir string) Gossip {
+// The gossip ports of Enabled.
+const (
+	NodeGossipPort  = "7402"
+	AgentGossipPort = "7412"
+)
+
+// Defaults returns g with defaults in place of zero values. listen is the daemon's main listener.
+func (g Gossip) Defaults(pkiDir, listen, port string) Gossip {
+	if g.Enabled {
+		host, _, _ := net.SplitHostPort(listen)
+		if net.ParseIP(host) == nil {
+			host = "0.0.0.0"
+		}
+		g.Bind, g.Profile = cmp.Or(g.Bind, net.JoinHostPort(host, port)), cmp.Or(g.Profile, "quiet")
+	}
 	g.KeyFile = cmp.Or(g.KeyFile, filepath.Join(pkiDir, "gossip.key"))
 	g.Profile = cmp.Or(g.Profile, "lan")
 	return g
@@ -44,7 +60,7 @@ func (g Gossip) Validate(p *Problems) {
 	for _, a := range g.Join {
 		p.Reachable("gossip.join", a)
 	}
-	p.Check(slices.Contains([]string{"local", "lan", "wan"}, g.Profile), "gossip.profile is %q, local, lan and wan are allowed", g.Profile)
+	p.Check(slices.Contains([]string{"local", "lan", "wan", "quiet"}, g.Profile), "gossip.profile is %q, local, lan, wan and quiet are allowed", g.Profile)
 }
 
 // Admin is the plain listener for /metrics, /livez and /readyz.

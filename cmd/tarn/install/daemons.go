@@ -226,19 +226,28 @@ func checkOwner(dir, name string) Finding {
 
 // CheckReady checks a daemon's readiness through /readyz on its admin listener.
 func CheckReady(ctx context.Context, unit, admin string) Finding {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	var res *http.Response
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/readyz", nil)
-	if err == nil {
-		res, err = (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
-	}
-	if err != nil {
+	switch status, why, err := askAdmin(ctx, admin, "/readyz", 4096); {
+	case err != nil:
 		return Wrong("daemon", "systemctl enable --now "+unit+"; journalctl -e -u "+unit, "%s does not run", unit)
-	}
-	defer res.Body.Close() //nolint:errcheck // read only
-	if why, _ := io.ReadAll(io.LimitReader(res.Body, 4096)); res.StatusCode != http.StatusOK {
+	case status != http.StatusOK:
 		return Wrong("daemon", "tarn status; journalctl -e -u "+unit, "%s: %s", unit, strings.TrimSpace(string(why)))
 	}
 	return Fine("daemon", "%s is ready", unit)
+}
+
+// askAdmin returns up to limit bytes of a page of an admin listener.
+func askAdmin(ctx context.Context, admin, path string, limit int64) (status int, page []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+path, nil)
+	if err != nil {
+		return 0, nil, err
+	}
+	res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer res.Body.Close()                                //nolint:errcheck // read only
+	page, _ = io.ReadAll(io.LimitReader(res.Body, limit)) // a part is enough
+	return res.StatusCode, page, nil
 }

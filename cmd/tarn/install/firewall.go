@@ -22,8 +22,8 @@ type firewall struct {
 	name string
 	// rules has the ports, ranges and services that it admits, from anywhere or from some machines.
 	rules string
-	// open returns the commands that open TCP ports for good.
-	open func(ports []string) string
+	// open returns the commands that open ports for good. protocol is tcp or udp.
+	open func(ports []string, protocol string) string
 	// forward has the commands that let packets pass tarn's links. It is empty if they pass.
 	forward string
 }
@@ -44,10 +44,10 @@ func findFirewalld(ctx context.Context, address string) *firewall {
 	if name, err := output(ctx, toolTime, "firewall-cmd", "--get-zone-of-interface="+interfaceOf(address)); err == nil {
 		zone = []string{"--zone=" + name}
 	}
-	f := &firewall{name: "firewalld", open: func(ports []string) string {
+	f := &firewall{name: "firewalld", open: func(ports []string, protocol string) string {
 		command := append([]string{"firewall-cmd --permanent"}, zone...)
 		for _, port := range ports {
-			command = append(command, "--add-port="+port+"/tcp")
+			command = append(command, "--add-port="+port+"/"+protocol)
 		}
 		return strings.Join(command, " ") + " && firewall-cmd --reload"
 	}}
@@ -83,7 +83,9 @@ func findUFW(ctx context.Context, address string) *firewall {
 	if !strings.Contains(status, "Status: active") {
 		return nil
 	}
-	f := &firewall{name: "ufw", open: func(ports []string) string { return "ufw allow " + strings.Join(ports, ",") + "/tcp" }}
+	f := &firewall{name: "ufw", open: func(ports []string, protocol string) string {
+		return "ufw allow " + strings.Join(ports, ",") + "/" + protocol
+	}}
 	f.rules = ufwRules(status, interfaceOf(address))
 	if !namesLinks(status) && !strings.Contains(status, "allow (routed)") {
 		f.forward = "ufw route allow out on tarn+ && ufw route allow in on tarn+"
@@ -133,7 +135,7 @@ func CheckFirewall(ctx context.Context, addresses []string) (all []Finding) {
 			return nil
 		}
 		if missing := unnamedPorts(f.rules, ports[host]); len(missing) > 0 {
-			all = append(all, Wrong("firewall", f.open(missing), "%s is active, and has no rule for TCP port %s", f.name, strings.Join(missing, ", ")).note())
+			all = append(all, Wrong("firewall", f.open(missing, "tcp"), "%s is active, and has no rule for TCP port %s", f.name, strings.Join(missing, ", ")).note())
 		}
 	}
 	return all

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane"
@@ -13,6 +14,15 @@ import (
 
 // newClusterLeases outlast an election, and a restart of both daemons.
 var newClusterLeases = &tarnv1.LeaseTimes{Duration: durationpb.New(20 * time.Second), Wait: durationpb.New(25 * time.Second)}
+
+// NewLeases returns the times of a new cluster whose agents renew at that interval; 0 is the default.
+func NewLeases(renew time.Duration) *tarnv1.LeaseTimes {
+	times := proto.CloneOf(newClusterLeases)
+	if renew != 0 {
+		times.Renew = durationpb.New(renew)
+	}
+	return times
+}
 
 // agentLeases returns the table [lease] of an agent. times may be nil.
 func agentLeases(times *tarnv1.LeaseTimes) string {

@@ -20,8 +20,8 @@ func findProxmox(dir, link string) *firewall {
 	if cluster.option("enable") != "1" || host.option("enable") == "0" {
 		return nil
 	}
-	f := &firewall{name: "Proxmox's firewall", open: func(ports []string) string {
-		return "pvesh create /nodes/" + node + "/firewall/rules --type in --action ACCEPT --proto tcp --dport " + strings.Join(ports, ",") + " --enable 1"
+	f := &firewall{name: "Proxmox's firewall", open: func(ports []string, protocol string) string {
+		return "pvesh create /nodes/" + node + "/firewall/rules --type in --action ACCEPT --proto " + protocol + " --dport " + strings.Join(ports, ",") + " --enable 1"
 	}}
 	if cluster.option("policy_in") == "accept" {
 		f.rules = allPorts

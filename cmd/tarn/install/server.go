@@ -41,7 +41,9 @@ type Server struct {
 	Writable bool
 	// Offsite is true if the machine only keeps copies. It then has no address, node or NFS server.
 	Offsite bool
-	// Lease has the times of the cluster that the machine joins. If it is nil, the machine gets those of a new one.
+	// Gossip is true if its daemons take part in the gossip ring.
+	Gossip bool
+	// Lease has the times of the machine's cluster. If it is nil, the machine gets those of a small new one.
 	Lease *tarnv1.LeaseTimes
 }
 
@@ -80,7 +82,14 @@ func (s Server) NodeConfig() string {
 	if len(s.DNSNames) > 0 {
 		cluster += "\ndns_names = " + List(s.DNSNames)
 	}
-	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%s", s.Name, NodeDir, s.NodeAddress(), cluster, nodeLeases(s.Lease))
+	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%s", s.Name, NodeDir, s.NodeAddress(), cluster, nodeLeases(s.Lease)+s.gossipTable())
+}
+
+func (s Server) gossipTable() string {
+	if s.Gossip {
+		return GossipTable
+	}
+	return ""
 }
 
 // AgentConfig returns the content of AgentFile.
@@ -104,7 +113,7 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	if s.Writable {
 		text += WritableTable(s.exportHost())
 	}
-	return text + agentLeases(s.Lease) + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = " + strconv.FormatBool(!s.Offsite) + "\n", nil
+	return text + agentLeases(s.Lease) + s.gossipTable() + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = " + strconv.FormatBool(!s.Offsite) + "\n", nil
 }
 
 // PoolTable returns the [[pool]] table of AgentFile for one pool.
@@ -188,6 +197,20 @@ func RenamePool(file, former, pool string) error {
 // Append adds a table to the end of a file.
 func Append(file, table string) error {
 	return edit(file, "add"+strings.ReplaceAll(table, "\n", " "), func(text string) string { return text + table })
+}
+
+// Remove removes a table that Append has added, unless a person has changed it.
+func Remove(file, table string) error {
+	name, _, _ := strings.Cut(strings.TrimSpace(table), "\n")
+	whole, found := regexp.MustCompile(regexp.QuoteMeta(table)+`(\s*\[|\s*$)`), false
+	err := edit(file, "remove "+name, func(text string) string {
+		found = whole.MatchString(text)
+		return whole.ReplaceAllString(text, "$1")
+	})
+	if err == nil && !found {
+		return fmt.Errorf("remove %s from %s by hand: it is not as tarn setup writes it", name, file)
+	}
+	return err
 }
 
 // edit applies change to a TOML file, and keeps the file's owner and mode. If the result is not valid

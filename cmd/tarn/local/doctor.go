@@ -86,6 +86,7 @@ func examine(ctx context.Context) []install.Finding {
 	if e.material != nil {
 		e.checkCluster(ctx)
 	}
+	e.add(checkGossip(ctx, e.answers)...)
 	if cause, ok := install.LocalCause(); ok && hasNodeProblem(e.found) { // the advice about firewalls and takeovers would mislead
 		e.found = slices.DeleteFunc(e.found, func(f install.Finding) bool { return f.Subject == "address" || f.Subject == "node" })
 		e.add(cause)
@@ -114,6 +115,8 @@ type examination struct {
 	material   *identity.Material
 	// ports are the addresses, host:port, that other machines connect to.
 	ports []string
+	// answers are those of the nodes, or nil.
+	answers []*tarnv1.ControlNode
 	// cable is the agent's address, if that is only for replication.
 	cable string
 }
@@ -182,6 +185,7 @@ func (e *examination) checkCluster(ctx context.Context) {
 		}
 	}
 	e.spareCable(nodes)
+	e.answers = nodes
 	for i, f := range found {
 		if f.Level == install.OK {
 			f = e.judgeNode(e.nodes[i], nodes[i], errs[i])

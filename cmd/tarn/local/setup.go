@@ -18,35 +18,38 @@ import (
 // SetupCmd is `tarn setup`, which installs or changes tarn on this machine.
 type SetupCmd struct {
 	command.YesFlag
-	Pool               []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is already set up, adds the pool." placeholder:"POOL"`
-	Witness            bool     `xor:"storage" help:"With --join or --new-cluster: run only a control-plane node, without storage."`
-	Join               string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
-	NewCluster         bool     `xor:"mode" help:"Found a cluster. With --pool, that is the default."`
-	Rejoin             string   `xor:"mode" help:"Rejoin the cluster with this token, after a long outage, a reinstallation, or a restore on another machine." placeholder:"TOKEN"`
-	Invite             bool     `xor:"mode" help:"Print the setup command for the next machine."`
-	StorageOnly        bool     `help:"With --invite: for a storage host that gets no control-plane node, and so not the key of the certificate authority."`
-	Offsite            bool     `help:"With --invite: for a host that only keeps copies, may be away or behind NAT, and gets no rights. With --join: refuse any other token."`
-	Leave              bool     `xor:"mode" help:"Stop tarn on this machine and give every dataset its original name back. Copies become read-only. Needs no cluster."`
-	Reclaim            string   `xor:"mode" help:"Go on with the replicas on this pool, after zfs send -R has moved it to new disks or it has got another name." placeholder:"POOL"`
-	Was                string   `help:"With --reclaim: the name that the pool had." placeholder:"POOL"`
-	Returning          string   `help:"With --invite: the existing host that will rejoin." placeholder:"HOST"`
-	WithNode           bool     `help:"With --returning: also for a control-plane node, although the host has none now."`
-	Lost               string   `help:"With --invite, after a takeover: declare that this server will never run again with its old state." placeholder:"NAME"`
-	Name               string   `help:"Name of this server. Defaults to its host name."`
-	Address            string   `help:"Address at which other machines reach this server. Detected by default. On a server that is already set up, changes the address."`
-	ReplicationAddress string   `help:"Address at which other hosts copy from this one, as on a direct cable. Defaults to --address. Works on a server that is already set up, too." placeholder:"ADDRESS"`
-	ClientAddress      string   `help:"Name or address from which NFS clients mount. Defaults to --address. Works on a server that is already set up, too." placeholder:"ADDRESS"`
-	Node               []string `help:"On a machine that is already set up: the new address of another one that has a control-plane node; repeatable." placeholder:"ADDRESS"`
-	DNSName            []string `name:"dns-name" help:"A DNS name at which programs reach any control-plane node; repeatable. Works on a server that is already set up, too." placeholder:"NAME"`
-	Zone               string   `help:"Availability zone of this server. Defaults to its name."`
-	Domain             string   `help:"Replication domain of the new pools; all replicas of a share are in one. Defaults to that of the first pool of this server, or to main."`
-	NFS                string   `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
-	Cluster            string   `help:"Name of a new cluster. Defaults to tarn."`
-	Interface          string   `xor:"mode" help:"On a server that is already set up: allow service addresses on this network interface." placeholder:"NAME"`
-	Tag                []string `help:"With --interface: the name of an address pool, or a subnet's tag; repeatable."`
-	ShareNetworks      bool     `help:"With --interface: also allow share servers, on any VLAN."`
-	Writable           bool     `help:"Also serve shares of the replication type writable (experimental; needs GlusterFS and NFS-Ganesha). Works on a server that is already set up, too."`
-	DryRun             bool     `help:"Check the machine and print the steps, and change nothing."`
+	Pool               []string      `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is already set up, adds the pool." placeholder:"POOL"`
+	Witness            bool          `xor:"storage" help:"With --join or --new-cluster: run only a control-plane node, without storage."`
+	Join               string        `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
+	NewCluster         bool          `xor:"mode" help:"Found a cluster. With --pool, that is the default."`
+	Rejoin             string        `xor:"mode" help:"Rejoin the cluster with this token, after a long outage, a reinstallation, or a restore on another machine." placeholder:"TOKEN"`
+	Invite             bool          `xor:"mode" help:"Print the setup command for the next machine."`
+	StorageOnly        bool          `help:"With --invite: for a storage host that gets no control-plane node, and so not the key of the certificate authority."`
+	Offsite            bool          `help:"With --invite: for a host that only keeps copies, may be away or behind NAT, and gets no rights. With --join: refuse any other token."`
+	Leave              bool          `xor:"mode" help:"Stop tarn on this machine and give every dataset its original name back. Copies become read-only. Needs no cluster."`
+	Reclaim            string        `xor:"mode" help:"Go on with the replicas on this pool, after zfs send -R has moved it to new disks or it has got another name." placeholder:"POOL"`
+	Was                string        `help:"With --reclaim: the name that the pool had." placeholder:"POOL"`
+	Returning          string        `help:"With --invite: the existing host that will rejoin." placeholder:"HOST"`
+	WithNode           bool          `help:"With --returning: also for a control-plane node, although the host has none now."`
+	Lost               string        `help:"With --invite, after a takeover: declare that this server will never run again with its old state." placeholder:"NAME"`
+	Name               string        `help:"Name of this server. Defaults to its host name."`
+	Address            string        `help:"Address at which other machines reach this server. Detected by default. On a server that is already set up, changes the address."`
+	ReplicationAddress string        `help:"Address at which other hosts copy from this one, as on a direct cable. Defaults to --address. Works on a server that is already set up, too." placeholder:"ADDRESS"`
+	ClientAddress      string        `help:"Name or address from which NFS clients mount. Defaults to --address. Works on a server that is already set up, too." placeholder:"ADDRESS"`
+	Node               []string      `help:"On a machine that is already set up: the new address of another one that has a control-plane node; repeatable." placeholder:"ADDRESS"`
+	DNSName            []string      `name:"dns-name" help:"A DNS name at which programs reach any control-plane node; repeatable. Works on a server that is already set up, too." placeholder:"NAME"`
+	Zone               string        `help:"Availability zone of this server. Defaults to its name."`
+	Domain             string        `help:"Replication domain of the new pools; all replicas of a share are in one. Defaults to that of the first pool of this server, or to main."`
+	NFS                string        `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
+	Cluster            string        `help:"Name of a new cluster. Defaults to tarn."`
+	Interface          string        `xor:"mode" help:"On a server that is already set up: allow service addresses on this network interface." placeholder:"NAME"`
+	Tag                []string      `help:"With --interface: the name of an address pool, or a subnet's tag; repeatable."`
+	ShareNetworks      bool          `help:"With --interface: also allow share servers, on any VLAN."`
+	Writable           bool          `help:"Also serve shares of the replication type writable (experimental; needs GlusterFS and NFS-Ganesha). Works on a server that is already set up, too."`
+	Gossip             bool          `xor:"gossip" help:"Take part in the gossip ring. That is the default of a new cluster, and of a machine that joins one with a ring. Works on a machine that is already set up, too."`
+	NoGossip           bool          `xor:"gossip" help:"Stay out of the gossip ring; a new cluster gets none. Works on a machine that is already set up, too."`
+	LeaseRenew         time.Duration `help:"For a new cluster: the time between two renewals of a host's leases, from 1s to 5s. Defaults to 2s; give 5s for more than 100 hosts." placeholder:"DURATION"`
+	DryRun             bool          `help:"Check the machine and print the steps, and change nothing."`
 }
 
 // step is one change to this machine: its description, and the function that makes it. Only a dry run prints more
@@ -98,7 +101,11 @@ func (c *SetupCmd) change(ctx context.Context, a *App, invitation install.Invita
 	if d.agent == nil {
 		c.warnOfStorageFlags(a)
 	}
-	switch {
+	switch steps, err := c.gossipSteps(a, d); {
+	case err != nil:
+		return err
+	case len(steps) > 0:
+		return c.runStepsAndDoctor(ctx, a, steps)
 	case c.Rejoin != "":
 		return c.rejoin(ctx, a, invitation)
 	case c.Writable:
@@ -162,6 +169,8 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 		Node:     i.Host == "" || i.Node != "",
 		DNSNames: c.DNSName,
 		Writable: c.Writable,
+		Gossip:   !c.NoGossip && !i.Offsite,
+		Lease:    install.NewLeases(c.LeaseRenew),
 
 		ReplicationAddress: c.ReplicationAddress,
 		ClientAddress:      c.ClientAddress,
@@ -196,7 +205,7 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 	if err := c.refuseOnProblems(a, s.Check(ctx)); err != nil {
 		return err
 	}
-	steps, err := (&installation{App: a, server: s, invitation: i, cluster: cmp.Or(c.Cluster, "tarn")}).steps(ctx)
+	steps, err := (&installation{App: a, server: s, invitation: i, cluster: cmp.Or(c.Cluster, "tarn"), wantsGossip: c.Gossip}).steps(ctx)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"tarn/agent/conf"
 	"tarn/cmd/tarn/command"
@@ -28,6 +29,7 @@ func (c *SetupCmd) given() []string {
 		"--storage-only": c.StorageOnly, "--tag": len(c.Tag) > 0, "--was": c.Was != "", "--with-node": c.WithNode,
 		"--witness": c.Witness, "--writable": c.Writable, "--zone": c.Zone != "",
 		"--client-address": c.ClientAddress != "", "--replication-address": c.ReplicationAddress != "",
+		"--gossip": c.Gossip, "--no-gossip": c.NoGossip, "--lease-renew": c.LeaseRenew != 0,
 	}
 	maps.DeleteFunc(all, func(_ string, given bool) bool { return !given })
 	return slices.Sorted(maps.Keys(all))
@@ -49,6 +51,7 @@ var flagRules = []flagRule{
 	{flag: "--node", only: "--address --replication-address --client-address --dry-run"},
 	{flag: "--rejoin", never: "--writable --dns-name"},
 	{flag: "--witness", never: "--writable --replication-address --client-address"},
+	{flag: "--lease-renew", never: "--join --rejoin"},
 	{flag: "--was", needs: "--reclaim"},
 	{flag: "--tag", needs: "--interface"},
 	{flag: "--share-networks", needs: "--interface"},
@@ -99,6 +102,8 @@ func (c *SetupCmd) checkFlags() error {
 	switch {
 	case len(names.All) > 0:
 		return command.Usage("%w", errors.Join(names.All...))
+	case c.LeaseRenew != 0 && (c.LeaseRenew < time.Second || c.LeaseRenew > 5*time.Second):
+		return command.Usage("--lease-renew may be 1s to 5s, since three renewals have to fit into a lease")
 	case c.Domain != "" && !serverName.MatchString(c.Domain):
 		return command.Usage("--domain may have up to 63 letters, digits, '.', '_' and '-'")
 	case c.Cluster != "" && !identity.ValidCluster(c.Cluster):
@@ -117,6 +122,8 @@ func (c *SetupCmd) checkToken(i install.Invitation) error {
 	case i.Offsite && (c.Witness || c.Writable || c.NFS+c.Address+c.ReplicationAddress+c.ClientAddress != ""):
 		return command.Usage("this token is for an off-site host, which takes none of --witness, --writable, --nfs and --address, nor another address").
 			Next("give only --pool, or take a token of `tarn setup --invite`")
+	case i.Offsite && c.Gossip:
+		return errOffsiteGossip()
 	case c.Cluster != "" && c.Cluster != token.Cluster:
 		return command.Usage("--cluster %s: the token is for cluster %s", c.Cluster, token.Cluster).Next("leave --cluster out")
 	case c.Name != "" && i.Returning != "" && c.Name != i.Returning:
@@ -193,6 +200,9 @@ func (c *SetupCmd) settings(d daemons) []setting {
 			setting{"--replication-address", c.ReplicationAddress, d.agent.ReplicationHost(), "`tarn setup --replication-address " + c.ReplicationAddress + "` alone changes it"},
 			setting{"--client-address", c.ClientAddress, d.agent.ExportHost, "`tarn setup --client-address " + c.ClientAddress + "` alone changes it"})
 	}
+	if c.LeaseRenew != 0 {
+		all = append(all, setting{"--lease-renew", c.LeaseRenew.String(), d.leaseRenew().String(), "lease.renew in the files of " + install.ConfigDir + " on all machines changes it, with restarts"})
+	}
 	if d.node != nil && !c.setsNames() {
 		all = append(all, setting{"--dns-name", joinSorted(c.DNSName), cmp.Or(joinSorted(d.node.DNSNames), "none"),
 			"`tarn setup --dns-name " + joinSorted(c.DNSName) + "` alone changes it"})
@@ -227,6 +237,13 @@ func (d daemons) nameAndAddress() (name, address string) {
 	}
 	address, _, _ = net.SplitHostPort(address) // an off-site host has none
 	return name, address
+}
+
+func (d daemons) leaseRenew() time.Duration {
+	if d.node != nil {
+		return d.node.Lease.Renew
+	}
+	return d.agent.Lease.Renew
 }
 
 // hasPool reports whether the agent uses a pool, in the given domain unless that is "".

@@ -40,7 +40,9 @@ func TestSetupKnowsEachOfItsFlags(t *testing.T) {
 			continue
 		}
 		line := "--" + f.Name
-		if f.Target.Kind() != reflect.Bool {
+		if f.Target.Kind() == reflect.Int64 {
+			line += " 5s"
+		} else if f.Target.Kind() != reflect.Bool {
 			line += " kernel"
 		}
 		if got := parseSetup(t, line).given(); len(got) != 1 || got[0] != "--"+f.Name {

@@ -30,6 +30,8 @@ type installation struct {
 	server     install.Server
 	invitation install.Invitation
 	cluster    string
+	// wantsGossip is the flag --gossip.
+	wantsGossip bool
 }
 
 func (n *installation) foundsCluster() bool { return n.invitation.Host == "" }
@@ -43,7 +45,7 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	if n.foundsCluster() {
 		all[0].text = "make the authority of cluster " + n.cluster + ", and certificates"
 	} else {
-		all = append(all, step{"take the lease times of the cluster, in place of those below", n.takeLeaseTimes})
+		all = append(all, step{"take the lease times of the cluster and its choice of gossip, in place of those below", n.followCluster})
 	}
 	if s.Node {
 		access := "make root and the backup timer operators: " + install.ClientFile + ", " + install.BackupFile
@@ -72,6 +74,9 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	if n.foundsCluster() {
 		all = append(all, step{"make the share type " + DefaultShareType + ", and lift the quotas of the project default", n.createDefaults})
 	}
+	if s.Gossip {
+		all = append(all, awaitRing())
+	}
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
 }
 
@@ -81,8 +86,9 @@ var nfsPreparations = map[string]string{
 	"ganesha": "let the helper run NFS-Ganesha\nit gives tarn-helper.service the drop-in ganesha.conf",
 }
 
-// takeLeaseTimes asks a node for its times. A node before 0.8 names none.
-func (n *installation) takeLeaseTimes(ctx context.Context) error {
+// followCluster asks a node for its lease times. A node before 0.8 names none.
+func (n *installation) followCluster(ctx context.Context) error {
+	n.server.Gossip = n.joinsRing()
 	dir := install.AgentPKI
 	if n.server.Node {
 		dir = install.NodePKI

@@ -120,10 +120,11 @@ type ringOfTests struct{}
 
 const ringKey = "01234567890123456789012345678901"
 
-func (ringOfTests) KeyFile() (first, file []byte)                   { return []byte(ringKey), []byte("# a file\n") }
-func (ringOfTests) Orders(*tarnv1.GossipState) *tarnv1.GossipOrders { return &tarnv1.GossipOrders{} }
-func (ringOfTests) Rotate(context.Context, string) error            { return nil }
-func (ringOfTests) Keys() *tarnv1.GossipKeys                        { return &tarnv1.GossipKeys{Number: 4} }
+func (ringOfTests) KeyFile() (first, file []byte)                        { return []byte(ringKey), []byte("# a file\n") }
+func (ringOfTests) Orders(*tarnv1.GossipState) *tarnv1.GossipOrders      { return &tarnv1.GossipOrders{} }
+func (ringOfTests) Rotate(context.Context, string) error                 { return nil }
+func (ringOfTests) Keys() *tarnv1.GossipKeys                             { return &tarnv1.GossipKeys{Number: 4} }
+func (ringOfTests) Reach(context.Context, []string, *tarnv1.ControlNode) {}
 func (ringOfTests) Exchange(*tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGossipResponse, error) {
 	return &tarnv1.ExchangeGossipResponse{}, nil
 }

@@ -5,7 +5,7 @@ package control
 
 import (
 	"context"
-	"fmt"
+	"net"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -13,19 +13,17 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/observe"
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
 // Config configures a Node. Every field is required.
 type Config struct {
-	Self    consensus.Server
-	KeyFile string
-	// Ring configures this node's own membership; without Bind it does not gossip. New sets the keys,
-	// Meta, Peers and Accept.
+	Self  consensus.Server
+	Table config.Gossip
+	// Ring has the other settings of this node's own membership. New sets Meta, Locate, Peers and Accept.
 	Ring gossip.Config
-	// Join lists the configured addresses of ring members.
-	Join []string
 	View func() *raftfsm.View
 	// Reports holds the hosts' reports while this node leads.
 	Reports *observe.State
@@ -44,34 +42,25 @@ type Node struct {
 	ring   *gossip.Ring // nil if this node does not gossip
 	roster *roster
 	kick   chan struct{} // buffer of one; makes rotate check the members now
+	ports  sync.Map      // the port of each probed host, by id
 
-	begin   sync.Mutex // serializes Rotate
+	begin   sync.Mutex // serializes changes of the keys by this leader
 	mu      sync.Mutex
 	answers map[string]answer // of the other control-plane nodes, by id
 }
 
 // New reads the keys and returns a Node that does nothing until Run.
 func New(cfg Config) (*Node, error) {
-	file, err := gossip.OpenKeyFile(cfg.KeyFile)
-	if err != nil {
-		return nil, err
-	}
-	n := &Node{cfg: cfg, file: file, roster: &roster{view: cfg.View}, kick: make(chan struct{}, 1), answers: map[string]answer{}}
-	if cfg.Ring.Bind == "" {
-		return n, nil
-	}
-	keys := file.Keyring().Keys
-	if len(keys) == 0 {
-		return nil, fmt.Errorf("gossip.bind needs a key in %s", cfg.KeyFile)
-	}
+	n := &Node{cfg: cfg, roster: &roster{view: cfg.View}, kick: make(chan struct{}, 1), answers: map[string]answer{}}
+	host, _, _ := net.SplitHostPort(cfg.Self.Addr)
 	ring := cfg.Ring
-	ring.Key, ring.OtherKeys, ring.Meta = keys[0], keys[1:], n.meta(0)
-	ring.Peers = func() []string { return n.roster.peers(cfg.Join) }
-	ring.Accept = n.roster.accept
-	if n.ring, err = gossip.New(ring); err != nil {
+	ring.Meta, ring.Accept = n.meta(0), n.roster.accept
+	ring.Locate = func(context.Context) string { return host }
+	ring.Peers = func() []string { return n.roster.peers(cfg.Table.Join) }
+	var err error
+	if n.file, n.ring, err = gossip.Open(cfg.Table, ring); err != nil {
 		return nil, err
 	}
-	file.Attach(n.ring)
 	return n, nil
 }
 
@@ -86,7 +75,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.ring == nil {
 		return nil
 	}
-	return n.ring.Run(ctx)
+	return n.ring.Keep(ctx)
 }
 
 // Lead announces the leadership of term, and then probes hosts and advances key rotations until ctx

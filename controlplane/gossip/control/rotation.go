@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"sync"
 	"time"
@@ -91,7 +90,7 @@ func (n *Node) Rotate(ctx context.Context, by string) error {
 	have := n.Keyring()
 	switch {
 	case len(have.Keys) == 0:
-		return refusedRotation("this cluster has no gossip key: write one into gossip.key_file of every member and restart it")
+		return refusedRotation("this cluster has no gossip key: `tarn setup --gossip` on each machine makes a ring")
 	case have.Phase != gossip.PhaseSettled:
 		n.wake()
 		return nil // A rotation is in progress already.
@@ -109,11 +108,7 @@ func (n *Node) Rotate(ctx context.Context, by string) error {
 			return refusedRotation("control-plane node %s: %s; start it, or remove it with `tarn operator raft remove`", m.GetId(), m.GetError())
 		}
 	}
-	key := make([]byte, 32)
-	if _, err := rand.Read(key); err != nil {
-		return fmt.Errorf("draw gossip key: %w", err)
-	}
-	next, err := have.Begin(key)
+	next, err := have.Begin(newKey())
 	if err == nil {
 		next.Begun = gossip.BegunBy(by, time.Now())
 		_, err = n.file.Take(next)
@@ -139,6 +134,7 @@ func (n *Node) rotate(ctx context.Context) error {
 	n.mu.Unlock()
 	for ctx.Err() == nil {
 		n.ask(ctx)
+		n.offerKeys(ctx)
 		pause := ringPause
 		if now := n.Keys(); now.GetPhase() != tarnv1.GossipPhase_GOSSIP_PHASE_SETTLED || len(now.GetWaitsFor()) > 0 {
 			pause = rotationPause

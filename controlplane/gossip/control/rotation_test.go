@@ -17,6 +17,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/observe"
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -46,7 +47,7 @@ func members(t *testing.T, size int, key []byte) []*member {
 			}
 		}
 		node, err := New(Config{
-			Self: consensus.Server{ID: id, Addr: id}, KeyFile: path, Ring: gossip.Config{Logger: slog.New(slog.DiscardHandler)},
+			Self: consensus.Server{ID: id, Addr: id}, Table: config.Gossip{KeyFile: path}, Ring: gossip.Config{Logger: slog.New(slog.DiscardHandler)},
 			View: state.View, Reports: reports, Servers: func() ([]consensus.Server, error) { return servers, nil },
 			Exchange: func(_ context.Context, addr string, req *tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGossipResponse, error) {
 				if all[addr].down.Load() {

@@ -8,6 +8,8 @@ tarn_domain: main
 tarn_address: ""
 tarn_nfs: ""
 tarn_dns_name: ""
+tarn_gossip: true
+tarn_lease_renew: "{{ '5s' if groups.tarn_hosts | length > 100 else '' }}"
 tarn_patience: 300
 tarn_allow_late_copies: false
 

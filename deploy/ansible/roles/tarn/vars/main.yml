@@ -11,6 +11,8 @@ tarn_setup: >-
      + (['--new-cluster', '--cluster=' ~ tarn_cluster] if tarn_founds else ['--join', '-'])
      + (tarn_storage_flags + ['--zone=' ~ tarn_zone] if tarn_is_host else ['--witness'])
      + (['--address=' ~ tarn_address] if tarn_address else [])
+     + ([] if tarn_gossip | bool else ['--no-gossip'])
+     + (['--lease-renew=' ~ tarn_lease_renew] if tarn_lease_renew and tarn_founds else [])
      + (['--nfs=' ~ tarn_nfs] if tarn_nfs and tarn_is_host else []) }}
 
 # Prints the daemons that a finished `tarn setup` has configured.
