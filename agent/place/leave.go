@@ -20,8 +20,11 @@ import (
 func (s *Store) leave(ctx context.Context, r Record) {
 	table, _ := mounts.Current()
 	m, _ := table.At(r.mountpoint())
+	if s.cfg.NoPaths || m.Type != "zfs" || m.Source != r.Dataset {
+		return
+	}
 	fellows := s.fellows(r.Place)
-	if s.cfg.NoPaths || m.Type != "zfs" || m.Source != r.Dataset || len(fellows) >= maxLeaving {
+	if len(fellows) >= maxLeaving {
 		return
 	}
 	mounted := s.turns.mounts()

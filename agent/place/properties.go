@@ -62,7 +62,7 @@ func (s *Store) carry(ctx context.Context, replica, aside string) error {
 // furnish implements Furnish. It leaves a dataset alone that tarn has not created for the tree.
 func (s *Store) furnish(ctx context.Context, p Place) error {
 	want, err := url.ParseQuery(p.Properties)
-	if err != nil || !slices.ContainsFunc(s.fellows(p), func(r Record) bool { return strings.HasPrefix(r.Dataset, p.Dataset+"/") }) {
+	if err != nil || len(s.fellowsThat(p, func(r Record) bool { return isBelow(r.Dataset, p.Dataset) })) == 0 {
 		return err
 	}
 	all, err := s.cfg.Engine.AllProperties(ctx, p.Dataset, false)
@@ -124,7 +124,7 @@ func (s *Store) mayLieAt(p Place) bool {
 // deferMount implements Defer. At boot zfs mount -a could not create the dataset's directory in the sealed one.
 func (s *Store) deferMount(ctx context.Context, p Place) error {
 	_, claimed := s.Of(p.Dataset)
-	if claimed || !slices.ContainsFunc(s.fellows(p), func(r Record) bool { return r.Dataset != "" && within(p.Dataset, r.Dataset) }) {
+	if claimed || !s.hasOuterFellow(p) {
 		return nil
 	}
 	list, err := s.cfg.Engine.Datasets(ctx, p.Dataset)

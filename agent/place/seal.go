@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -85,12 +84,10 @@ func (s *Store) isNested(p Place, found string) bool {
 // unsealInside ends the seals of the members whose directories have come to lie in another one. They would be in the way
 // of its mount, and its own seal protects them.
 func (s *Store) unsealInside(outer Record) (err error) {
-	for _, inner := range s.fellows(outer.Place) {
-		if outer.mountpoint() != "" && strings.HasPrefix(inner.sealed(), outer.mountpoint()+"/") {
-			s.reseal(inner, Record{})
-			inner.Nested = true
-			err = errors.Join(err, s.replace(inner.Replica, &inner))
-		}
+	for _, inner := range s.fellowsThat(outer.Place, func(r Record) bool { return isBelow(r.sealed(), outer.mountpoint()) }) {
+		s.reseal(inner, Record{})
+		inner.Nested = true
+		err = errors.Join(err, s.replace(inner.Replica, &inner))
 	}
 	return err
 }

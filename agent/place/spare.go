@@ -30,7 +30,7 @@ var changesLater = []string{zfs.PropReadOnly, zfs.PropSetuid, zfs.PropDevices}
 // spare implements Spare.
 func (s *Store) spare(ctx context.Context, p Place) error {
 	_, claimed := s.Of(p.Dataset)
-	if claimed || !slices.ContainsFunc(s.fellows(p), func(r Record) bool { return r.Dataset != "" && within(p.Dataset, r.Dataset) }) {
+	if claimed || !s.hasOuterFellow(p) {
 		return nil
 	}
 	have, err := s.cfg.Engine.Get(ctx, p.Dataset, append(slices.Sorted(maps.Keys(sparedDefaults)), zfs.PropMountpoint, naming.MarkReplica, naming.MarkSource)...)

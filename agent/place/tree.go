@@ -104,22 +104,40 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 
 func (p Place) isFellow(other Record) bool {
 	pool, _, _ := strings.Cut(p.Dataset, "/") // a second pool may have a copy of the same tree
-	return p.Tree != "" && other.Tree == p.Tree && other.Replica != p.Replica && strings.HasPrefix(other.Dataset, pool+"/")
+	return p.Tree != "" && other.Tree == p.Tree && other.Replica != p.Replica && isBelow(other.Dataset, pool)
+}
+
+// isBelow reports whether a dataset or directory lies in another one, and is not that one.
+func isBelow(name, outer string) bool {
+	return outer != "" && len(name) > len(outer) && name[len(outer)] == '/' && strings.HasPrefix(name, outer)
 }
 
 // fellows returns the records of the other members of a tree.
-func (s *Store) fellows(p Place) (all []Record) {
+func (s *Store) fellows(p Place) []Record {
+	return s.fellowsThat(p, func(Record) bool { return true })
+}
+
+// fellowsThat is fellows for those that fit. Each member asks, so it copies no others.
+func (s *Store) fellowsThat(p Place, fits func(Record) bool) (all []Record) {
+	if p.Tree == "" {
+		return nil
+	}
 	for _, other := range s.records() {
-		if p.isFellow(other) {
+		if fits(other) && p.isFellow(other) {
 			all = append(all, other)
 		}
 	}
 	return all
 }
 
+// hasOuterFellow reports whether another member of a tree has p's dataset below it.
+func (s *Store) hasOuterFellow(p Place) bool {
+	return len(s.fellowsThat(p, func(r Record) bool { return r.Dataset == p.Dataset || isBelow(p.Dataset, r.Dataset) })) > 0
+}
+
 // enclosing returns the other members of a tree whose mountpoints contain dir.
 func (s *Store) enclosing(p Place, dir string) []Record {
-	return slices.DeleteFunc(s.fellows(p), func(r Record) bool { return r.mountpoint() == "" || !strings.HasPrefix(dir, r.mountpoint()+"/") })
+	return s.fellowsThat(p, func(r Record) bool { return isBelow(dir, r.mountpoint()) })
 }
 
 // treeConsent returns the directory below which root allows the mounts of p's tree, unless root has allowed
@@ -129,7 +147,7 @@ func (s *Store) treeConsent(p Place, allowed map[string]string, dir, own string)
 		return cmp.Or(own, below), nil
 	}
 	// The root of a tree that was handed over may have been renamed since.
-	if !s.cfg.Unprivileged || s.records()[p.Replica].Tree == p.Tree || slices.ContainsFunc(s.fellows(p), func(r Record) bool { return within(p.Dataset, r.Dataset) }) {
+	if !s.cfg.Unprivileged || s.records()[p.Replica].Tree == p.Tree || s.hasOuterFellow(p) {
 		return own, nil
 	}
 	return "", refusef("root has not handed the tree %s to tarn: if that is right, run on this host as root: tarn allow-dataset -r %s %s",

@@ -187,6 +187,15 @@ func isRenamed(d zfs.Dataset, l layout) bool {
 		dir != l.divergents() && !strings.HasPrefix(dir+"/", path.Dir(l.staging())+"/")
 }
 
+// lacksParent asks for one property only. The embedded storage adds up all members of a tree to describe its root.
+func (w *Worker) lacksParent(ctx context.Context, name string) (bool, error) {
+	_, err := w.cfg.Engine.Get(ctx, path.Dir(name), zfs.PropCanMount)
+	if errors.Is(err, zfs.ErrNotExist) {
+		return true, nil
+	}
+	return false, err
+}
+
 func (w *Worker) dataset(ctx context.Context, name string) (*zfs.Dataset, error) {
 	d, err := w.cfg.Engine.Dataset(ctx, name)
 	if errors.Is(err, zfs.ErrNotExist) {
@@ -293,8 +302,7 @@ func (w *Worker) readFormer(ctx context.Context, f *facts) (err error) {
 		return nil
 	}
 	if strings.Contains(from, "/") {
-		parent, err := w.dataset(ctx, path.Dir(from))
-		if f.orphan = parent == nil; err != nil {
+		if f.orphan, err = w.lacksParent(ctx, from); err != nil {
 			return err
 		}
 	}

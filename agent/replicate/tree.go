@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"time"
 
 	"tarn/agent/home"
@@ -63,8 +62,7 @@ func (w *Worker) restoreParents(ctx context.Context) error {
 	if !w.s.isMember() {
 		return nil
 	}
-	parent, err := w.dataset(ctx, path.Dir(w.l.place))
-	if err != nil || parent != nil {
+	if lacks, err := w.lacksParent(ctx, w.l.place); !lacks {
 		return err
 	}
 	return w.claim(ctx)
