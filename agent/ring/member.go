@@ -251,7 +251,11 @@ func (p *Member) notify([]gossip.Event) {
 
 // Follow applies the gossip orders from the response to a report.
 func (p *Member) Follow(orders *tarnv1.GossipOrders) {
+	failedBefore := p != nil && p.file.Problem() != nil
 	changed, err := p.applyOrders(orders)
+	if err != nil && failedBefore {
+		return // the regular reports say so, and each of them brings another attempt
+	}
 	if err != nil {
 		p.log.Error("newer keys of the gossip ring could not be taken", "err", err)
 	}

@@ -23,7 +23,12 @@ func (s *operators) GetStatus(ctx context.Context, req *tarnv1.GetStatusRequest)
 	if err != nil {
 		return nil, err
 	}
-	return found.statusSince(asked), nil
+	out := found.statusSince(asked)
+	if out.GetAge() != nil { // callers choose nodes by these, for example to remove one
+		_, now := s.statusInput(v, gate.From(ctx))
+		out.RaftServers, out.Node = now.GetRaftServers(), now.GetNode()
+	}
+	return out, nil
 }
 
 // statusInput returns the input for the search for problems, and a status that describes the control plane.

@@ -112,11 +112,19 @@ func (c Config) memberlist() (*memberlist.Config, error) {
 	return mc, nil
 }
 
-// locate returns the IP address of Locate's answer. IPv4 comes first, as it does for most connections.
+// locate returns the IP address of Locate's answer. IPv4 comes first, as it does for most connections. Debian gives a
+// machine's own name a loopback address. That yields "", with which memberlist chooses a private address.
 func (c Config) locate(ctx context.Context) (string, error) {
-	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", c.Locate(ctx))
+	host := c.Locate(ctx)
+	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
 	if err != nil {
 		return "", fmt.Errorf("find own gossip address: %w", err)
+	}
+	if net.ParseIP(host) == nil && host != "localhost" {
+		ips = slices.DeleteFunc(ips, net.IP.IsLoopback)
+	}
+	if len(ips) == 0 {
+		return "", nil
 	}
 	return ips[max(0, slices.IndexFunc(ips, func(ip net.IP) bool { return ip.To4() != nil }))].String(), nil
 }

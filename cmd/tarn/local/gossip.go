@@ -3,13 +3,13 @@ package local
 import (
 	"context"
 	"net"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
+	"tarn/controlplane/identity"
 	"tarn/internal/config"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -37,30 +37,37 @@ func (d daemons) gossiping() []ringMember {
 }
 
 // gossipSteps returns the steps of --gossip or --no-gossip on a machine that is set up; none if it is like that already.
-func (c *SetupCmd) gossipSteps(a *App, d daemons) (steps []step, _ error) {
+func (c *SetupCmd) gossipSteps(ctx context.Context, a *App, d daemons) (steps []step, _ error) {
 	if c.Gossip && len(d.ringMembers()) == 0 {
 		return nil, errOffsiteGossip()
 	}
-	for _, m := range d.ringMembers() {
-		switch on := m.table.Bind != ""; {
-		case c.Gossip && !on:
-			steps = append(steps, step{"switch gossip on in " + m.file, func(context.Context) error { return install.Append(m.file, install.GossipTable) }})
-		case c.NoGossip && on:
-			steps = append(steps, step{"switch gossip off in " + m.file, func(context.Context) error { return install.Remove(m.file, install.GossipTable) }})
-		default:
-			continue
-		}
-		steps = append(steps, map[string]step{install.NodeUnit: a.startNode(), install.AgentUnit: a.startAgent()}[m.unit])
+	if !c.Gossip && !c.NoGossip {
+		return nil, nil
 	}
-	given := slices.DeleteFunc(c.given(), func(flag string) bool { return flag == "--dry-run" })
-	if len(steps) > 0 && len(given) > 1 {
-		return nil, command.Usage("this machine is set up, and this command does not change its gossip").
-			Next("run `tarn setup --gossip` or `tarn setup --no-gossip` alone")
+	alone := len(slices.DeleteFunc(c.given(), func(flag string) bool { return flag == "--dry-run" })) == 1
+	for _, m := range d.ringMembers() {
+		restart := map[string]step{install.NodeUnit: a.startNode(), install.AgentUnit: a.startAgent()}[m.unit]
+		switch differs := c.Gossip != (m.table.Bind != ""); {
+		case differs && !alone:
+			return nil, command.Usage("this machine is set up, and this command does not change its gossip").
+				Next("run `tarn setup --gossip` or `tarn setup --no-gossip` alone")
+		case differs:
+			steps = append(steps, m.switchStep(c.Gossip), restart)
+		case alone && c.Gossip != install.Gossips(ctx, m.admin): // an earlier command may have been interrupted
+			steps = append(steps, restart)
+		}
 	}
 	if len(steps) > 0 && c.Gossip {
 		steps = append(steps, awaitRing())
 	}
 	return steps, nil
+}
+
+func (m ringMember) switchStep(on bool) step {
+	if on {
+		return step{"switch gossip on in " + m.file, func(context.Context) error { return install.Append(m.file, install.GossipTable) }}
+	}
+	return step{"switch gossip off in " + m.file, func(context.Context) error { return install.Remove(m.file, install.GossipTable) }}
 }
 
 func errOffsiteGossip() error {
@@ -86,10 +93,12 @@ func awaitRing() step {
 
 func (m ringMember) hasKey() bool { return install.Exists(m.table.KeyFile) }
 
-// joinsRing reports whether a machine that joins a cluster gossips. Without a flag it follows its cluster, which has sent a key if it has a ring.
-func (n *installation) joinsRing() bool {
-	sent := install.Exists(filepath.Join(install.NodePKI, GossipKeyFile)) || install.Exists(filepath.Join(install.AgentPKI, GossipKeyFile))
-	return n.server.Gossip && (n.wantsGossip || sent)
+// hasRing reports whether one of the control-plane nodes at those addresses is configured for gossip.
+func hasRing(ctx context.Context, m *identity.Material, nodes []string) bool {
+	return slices.ContainsFunc(nodes, func(address string) bool {
+		node, _ := askNode(ctx, m, []string{address}, nil) // the others speak for one that does not answer
+		return node.GetGossips()
+	})
 }
 
 // checkGossip notes the daemons of this machine that do not gossip although they should, and the ports that are closed.

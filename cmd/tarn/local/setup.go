@@ -101,7 +101,7 @@ func (c *SetupCmd) change(ctx context.Context, a *App, invitation install.Invita
 	if d.agent == nil {
 		c.warnOfStorageFlags(a)
 	}
-	switch steps, err := c.gossipSteps(a, d); {
+	switch steps, err := c.gossipSteps(ctx, a, d); {
 	case err != nil:
 		return err
 	case len(steps) > 0:

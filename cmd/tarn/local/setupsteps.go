@@ -86,9 +86,8 @@ var nfsPreparations = map[string]string{
 	"ganesha": "let the helper run NFS-Ganesha\nit gives tarn-helper.service the drop-in ganesha.conf",
 }
 
-// followCluster asks a node for its lease times. A node before 0.8 names none.
+// followCluster asks the nodes for their lease times, and whether they gossip. A node before 0.8 names no times.
 func (n *installation) followCluster(ctx context.Context) error {
-	n.server.Gossip = n.joinsRing()
 	dir := install.AgentPKI
 	if n.server.Node {
 		dir = install.NodePKI
@@ -99,6 +98,7 @@ func (n *installation) followCluster(ctx context.Context) error {
 	}
 	node, err := askNode(ctx, m, n.server.Join, nil)
 	n.server.Lease = node.GetLease()
+	n.server.Gossip = n.server.Gossip && (n.wantsGossip || hasRing(ctx, m, n.server.Join))
 	return err
 }
 

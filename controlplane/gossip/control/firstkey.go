@@ -14,22 +14,15 @@ func newKey() []byte {
 	return key
 }
 
-// offerKeys gives the leader keys that all members take. It draws the cluster's first key if a control-plane node waits
-// for one. After a restore, hosts have a higher number than the nodes, and the keys get a still higher one. Call it after ask.
+// offerKeys draws a key that all members take: the cluster's first, if a control-plane node waits for one, and another
+// after a restore. Hosts then have a higher number than the nodes, whose key may have been retired. Call it after ask.
 func (n *Node) offerKeys(ctx context.Context) {
 	n.begin.Lock()
 	defer n.begin.Unlock()
-	next := n.Keyring()
-	switch number, isBehind := n.hostsNumber(next); {
-	case len(next.Keys) == 0 && n.nodeWantsKey():
-		next = gossip.Keyring{Number: number + 1, Keys: [][]byte{newKey()}}
-	case next.Number > 0 && isBehind && n.allNodesAnswer():
-		next.Number = number + 1
-	default:
-		return
-	}
-	if n.cfg.Confirm(ctx) == nil {
-		n.take(next)
+	have := n.Keyring()
+	number, isBehind := n.hostsNumber(have)
+	due := len(have.Keys) == 0 && n.nodeWantsKey() || have.Number > 0 && isBehind && n.allNodesAnswer()
+	if due && n.cfg.Confirm(ctx) == nil && n.take(gossip.Keyring{Number: number + 1, Keys: [][]byte{newKey()}}) {
 		n.wake()
 	}
 }

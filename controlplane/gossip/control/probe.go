@@ -61,13 +61,13 @@ func (n *Node) probe(ctx context.Context) error {
 }
 
 // toProbe selects hosts that have reported and are not yet marked unreachable: first those that the ring does not
-// consider alive, then others at random.
+// consider alive or whose report is overdue, then others at random.
 func (n *Node) toProbe(limit int) []gossip.Member {
 	var missed, others []gossip.Member
 	for _, m := range n.ring.Members() {
 		switch seen, ok := n.cfg.Reports.Host(m.Name); {
 		case !ok || !seen.Unreachable.IsZero() || !seen.Gossip.GetRunning() || time.Now().Before(n.portOf(m.Name).next):
-		case m.State == gossip.StateAlive:
+		case m.State == gossip.StateAlive && n.cfg.Reports.Punctual(m.Name, time.Now()):
 			others = append(others, m)
 		default:
 			missed = append(missed, m)
@@ -85,8 +85,11 @@ func (n *Node) probeHost(ctx context.Context, m gossip.Member) port {
 	if n.ring.Answers(ctx, m) {
 		return port{open: true}
 	}
-	if host, _ := n.cfg.View().Host(m.Name); !n.HasAnswered(m.Name) || gossip.Accepts(ctx, host.GetAddress()) {
+	if !n.HasAnswered(m.Name) {
 		return port{next: asked.Add(closedPause)}
+	}
+	if host, _ := n.cfg.View().Host(m.Name); gossip.Accepts(ctx, host.GetAddress()) {
+		return port{} // its agent may be starting
 	}
 	if ctx.Err() != nil || !n.cfg.Reports.Unreachable(m.Name, asked) {
 		return port{open: true} // it has reported meanwhile, and is probed again
@@ -97,7 +100,7 @@ func (n *Node) probeHost(ctx context.Context, m gossip.Member) port {
 
 // Reach implements api.Gossip.
 func (n *Node) Reach(ctx context.Context, ids []string, out *tarnv1.ControlNode) {
-	if n.ring == nil || n.ring.Addr() == "" {
+	if out.Gossips = n.ring != nil; n.ring == nil || n.ring.Addr() == "" {
 		return
 	}
 	out.GossipAddress = n.ring.Addr()

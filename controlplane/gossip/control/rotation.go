@@ -75,12 +75,15 @@ func (n *Node) receiveKeyring(said *tarnv1.GossipKeyring) error {
 	return err
 }
 
-// take installs keyring if it is newer. A failure is logged, and also appears in this node's gossip
-// state.
-func (n *Node) take(keyring gossip.Keyring) {
-	if _, err := n.file.Take(keyring); err != nil {
+// take installs keyring if it is newer, and reports whether it did. A failure is logged, and also appears in this
+// node's gossip state.
+func (n *Node) take(keyring gossip.Keyring) bool {
+	before := n.file.Problem()
+	taken, err := n.file.Take(keyring)
+	if err != nil && before == nil {
 		n.cfg.Ring.Logger.Warn("newer keys of the gossip ring could not be taken", "number", keyring.Number, "err", err)
 	}
+	return taken
 }
 
 // Rotate implements api.Gossip.
@@ -156,8 +159,9 @@ func (n *Node) step(ctx context.Context, now *tarnv1.GossipKeys) {
 	if have.Phase == gossip.PhaseSettled || have.Number != now.GetNumber() || len(now.GetWaitsFor()) > 0 || n.cfg.Confirm(ctx) != nil {
 		return
 	}
-	n.take(have.Next())
-	n.wake() // distribute the new key ring at once
+	if n.take(have.Next()) {
+		n.wake() // distribute the new key ring at once
+	}
 }
 
 // ask exchanges keys and addresses with all other control-plane nodes.

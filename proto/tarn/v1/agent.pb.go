@@ -6597,7 +6597,7 @@ type PledgeReport struct {
 	// Of an owner: each PledgeTerms.version under which a right still runs or is saved.
 	Versions []string `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
 	// Of a copy: the time since its last pledge, or since the start of its agent if an earlier one has given that. Unset
-	// once the pledge has ended and the copy has newer data. It is 0 while owner_serves is set.
+	// once the pledge has ended and the copy has newer data. With owner_serves, less than a quarter of the wait is given as 0.
 	Ago *durationpb.Duration `protobuf:"bytes,2,opt,name=ago,proto3" json:"ago,omitempty"`
 	// The last pledge has not ended.
 	Runs bool `protobuf:"varint,3,opt,name=runs,proto3" json:"runs,omitempty"`

@@ -1436,6 +1436,7 @@ type ClusterStatus struct {
 	// Shares whose owners keep serving when they cannot reach the control plane.
 	SharesServedInIsolation int32 `protobuf:"varint,242,opt,name=shares_served_in_isolation,json=sharesServedInIsolation,proto3" json:"shares_served_in_isolation,omitempty"`
 	// How long ago this status was made. Only a large cluster sets it: its operators share one status for some seconds.
+	// raft_servers and node are always of now.
 	Age           *durationpb.Duration `protobuf:"bytes,770,opt,name=age,proto3" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4015,7 +4016,9 @@ type ControlNode struct {
 	OriginalAddress string `protobuf:"bytes,621,opt,name=original_address,json=originalAddress,proto3" json:"original_address,omitempty"`
 	// The logs that the node has put aside after two takeovers, and that the leader has yet to take up.
 	DiscardedLogIds []string `protobuf:"bytes,700,rep,name=discarded_log_ids,json=discardedLogIds,proto3" json:"discarded_log_ids,omitempty"`
-	// IP:port of the node in the gossip ring; empty if it takes no part.
+	// The node is configured for gossip.
+	Gossips bool `protobuf:"varint,773,opt,name=gossips,proto3" json:"gossips,omitempty"`
+	// IP:port of the node in the gossip ring; empty while it takes no part.
 	GossipAddress string `protobuf:"bytes,770,opt,name=gossip_address,json=gossipAddress,proto3" json:"gossip_address,omitempty"`
 	// Gossip addresses of those reach_ids that did not answer the node over TCP, and over UDP.
 	GossipUnreachedTcp []string `protobuf:"bytes,771,rep,name=gossip_unreached_tcp,json=gossipUnreachedTcp,proto3" json:"gossip_unreached_tcp,omitempty"`
@@ -4129,6 +4132,13 @@ func (x *ControlNode) GetDiscardedLogIds() []string {
 		return x.DiscardedLogIds
 	}
 	return nil
+}
+
+func (x *ControlNode) GetGossips() bool {
+	if x != nil {
+		return x.Gossips
+	}
+	return false
 }
 
 func (x *ControlNode) GetGossipAddress() string {
@@ -4796,7 +4806,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x06ca_key\x18\x06 \x01(\fB\x04\xe0\xe0\x18\x01R\x05caKey\x12,\n" +
 	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile\"-\n" +
 	"\x0eGetNodeRequest\x12\x1b\n" +
-	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xa3\x04\n" +
+	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xbe\x04\n" +
 	"\vControlNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12,\n" +
@@ -4808,7 +4818,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05lease\x18\x92\x04 \x01(\v2\x13.tarn.v1.LeaseTimesR\x05lease\x12\x1b\n" +
 	"\binstance\x18\xec\x04 \x01(\tR\binstance\x12*\n" +
 	"\x10original_address\x18\xed\x04 \x01(\tR\x0foriginalAddress\x12+\n" +
-	"\x11discarded_log_ids\x18\xbc\x05 \x03(\tR\x0fdiscardedLogIds\x12&\n" +
+	"\x11discarded_log_ids\x18\xbc\x05 \x03(\tR\x0fdiscardedLogIds\x12\x19\n" +
+	"\agossips\x18\x85\x06 \x01(\bR\agossips\x12&\n" +
 	"\x0egossip_address\x18\x82\x06 \x01(\tR\rgossipAddress\x121\n" +
 	"\x14gossip_unreached_tcp\x18\x83\x06 \x03(\tR\x12gossipUnreachedTcp\x121\n" +
 	"\x14gossip_unreached_udp\x18\x84\x06 \x03(\tR\x12gossipUnreachedUdp\"\xa9\x02\n" +

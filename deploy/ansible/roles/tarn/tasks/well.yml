@@ -5,6 +5,7 @@
   retries: "{{ tarn_retries }}"
   changed_when: false
 
+# A large cluster may answer with an earlier status, which then has an age.
 - name: Wait until all nodes are up and all shares are served
   ansible.builtin.command: tarn status --output json
   delegate_to: "{{ tarn_operator }}"
@@ -12,6 +13,7 @@
   until: >-
     tarn_answer.rc == 0 and not (tarn_answer.stdout | from_json).problem_counts | map(attribute='kind')
     | intersect(['PROBLEM_KIND_NO_LEADER', 'PROBLEM_KIND_NODE_DOWN', 'PROBLEM_KIND_ZONE_DOWN', 'PROBLEM_KIND_SHARE_NOT_SERVED'])
+    and ((tarn_answer.stdout | from_json).age | default('0s', true))[:-1] | float < 5
   retries: "{{ tarn_retries }}"
   changed_when: false
 
