@@ -34,7 +34,9 @@ type survey struct {
 	problem.Findings
 	status *tarnv1.ClusterStatus
 	// office is the node's knowledge of the leader when the pass began.
-	office       office
+	office office
+	// project is that of the caller, by which the problems name shares.
+	project      string
 	begun, ended time.Time
 }
 
@@ -57,7 +59,7 @@ func NewSurveys() *Surveys { return &Surveys{turn: make(chan struct{}, 1)} }
 
 // survey returns the status and the problems for a caller. It fails only if ctx ends.
 func (c *core) survey(ctx context.Context, v *raftfsm.View, who gate.Caller, times reuse) (*survey, error) {
-	if !c.sharesSurvey(v, who) {
+	if c.Surveys == nil || !who.IsOperator() || v.ReplicaCount() < largeCluster {
 		return c.newSurvey(v, who), nil
 	}
 	s := c.Surveys
@@ -67,24 +69,21 @@ func (c *core) survey(ctx context.Context, v *raftfsm.View, who gate.Caller, tim
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if s.last == nil || s.last.office != c.office() || s.last.isOlderThan(times) {
+	if s.last == nil || s.last.office != c.office() || s.last.project != projectOf(who) || s.last.isOlderThan(times) {
 		s.last = c.newSurvey(c.State.View(), who)
 	}
 	return s.last, nil
 }
 
-// sharesSurvey is false for the operators of another project, to whom problems name shares differently.
-func (c *core) sharesSurvey(v *raftfsm.View, who gate.Caller) bool {
-	return c.Surveys != nil && who.IsOperator() && cmp.Or(who.Project, gate.DefaultProject) == gate.DefaultProject && v.ReplicaCount() >= largeCluster
-}
-
 func (c *core) newSurvey(v *raftfsm.View, who gate.Caller) *survey {
-	s := &survey{office: c.office(), begun: time.Now()}
+	s := &survey{office: c.office(), project: projectOf(who), begun: time.Now()}
 	in, status := c.statusInput(v, who)
 	s.Findings, s.status = problem.Find(in, status), status
 	s.ended = time.Now()
 	return s
 }
+
+func projectOf(who gate.Caller) string { return cmp.Or(who.Project, gate.DefaultProject) }
 
 func (c *core) office() office {
 	leader, _, term := c.Cluster.Leader()

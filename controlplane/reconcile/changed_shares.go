@@ -4,6 +4,8 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -13,6 +15,8 @@ import (
 // all shares.
 type lastRound struct {
 	index uint64
+	// at is when it began, and allHostsAt when the last one began that checked all hosts.
+	at, allHostsAt time.Time
 	// promoting lists the shares under promotion. Every round visits them, because they wait for
 	// timeouts and for each other.
 	promoting []string
@@ -23,7 +27,10 @@ type lastRound struct {
 
 // note stores the results of round r for the next one.
 func (l *lastRound) note(r *round) {
-	l.index, l.promoting = r.view.Index(), nil
+	l.index, l.at, l.promoting = r.view.Index(), r.now, nil
+	if r.hostsSince.IsZero() {
+		l.allHostsAt = r.now
+	}
 	for _, share := range r.promotingShares() {
 		l.promoting = append(l.promoting, share.GetId())
 	}
@@ -92,4 +99,22 @@ func (l *lastRound) news(view *raftfsm.View, reported map[string]struct{}) map[s
 		l.queued[host] = queue[next:]
 	}
 	return shares
+}
+
+// hostsToCheck yields the hosts of round.hostsSince, in the order of their ids.
+func (r *round) hostsToCheck() iter.Seq[*tarnv1.Host] {
+	if r.hostsSince.IsZero() {
+		return r.view.Hosts()
+	}
+	var hosts []*tarnv1.Host
+	for id, seen := range r.obs.Hosts {
+		if seen.At.Before(r.hostsSince) {
+			continue
+		}
+		if h, ok := r.view.Host(id); ok {
+			hosts = append(hosts, h)
+		}
+	}
+	slices.SortFunc(hosts, func(a, b *tarnv1.Host) int { return strings.Compare(a.GetId(), b.GetId()) })
+	return slices.Values(hosts)
 }

@@ -134,6 +134,9 @@ func (l *Loop) plan(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	if !l.sweepDue(observed) {
 		r.news = l.last.news(view, reported)
 	}
+	if r.news != nil && now.Sub(l.last.allHostsAt) < l.cfg.Interval {
+		r.hostsSince = l.last.at
+	}
 	withLate := r.news == nil || l.addLateShares(r)
 	commands := r.step()
 	l.last.note(r)

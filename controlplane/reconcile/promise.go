@@ -63,7 +63,7 @@ func (r *round) atRest(share *tarnv1.Share, replicas []*tarnv1.Replica) bool {
 	n := 0
 	for i, rep := range replicas {
 		sameZone := func(o *tarnv1.Replica) bool { return o.GetAvailabilityZone() == rep.GetAvailabilityZone() }
-		if r.troubled()[rep.GetHostId()] || raftfsm.IsExtra(rep) || slices.ContainsFunc(replicas[:i], sameZone) {
+		if r.troubled(rep.GetHostId()) || raftfsm.IsExtra(rep) || slices.ContainsFunc(replicas[:i], sameZone) {
 			return false
 		}
 		if !raftfsm.MayBeAway(rep) && !raftfsm.IsGoing(rep) {
@@ -73,17 +73,21 @@ func (r *round) atRest(share *tarnv1.Share, replicas []*tarnv1.Replica) bool {
 	return n >= raftfsm.WantedReplicas(share)
 }
 
-// troubled returns the hosts that are draining, down or silent, or have lost a pool.
-func (r *round) troubled() map[string]bool {
+// troubled reports whether a host is draining, down or silent, or has lost a pool.
+func (r *round) troubled(hostID string) bool {
+	is, known := r.trouble[hostID]
+	if known {
+		return is
+	}
+	if h, ok := r.view.Host(hostID); ok {
+		seen := r.obs.Hosts[hostID]
+		is = draining(r.hostForDrain(hostID)) || r.away(h) || seen != nil && len(seen.LostPools) > 0
+	}
 	if r.trouble == nil {
 		r.trouble = map[string]bool{}
-		for h := range r.view.Hosts() {
-			if seen := r.obs.Hosts[h.GetId()]; draining(r.hostForDrain(h.GetId())) || r.away(h) || seen != nil && len(seen.LostPools) > 0 {
-				r.trouble[h.GetId()] = true
-			}
-		}
 	}
-	return r.trouble
+	r.trouble[hostID] = is
+	return is
 }
 
 // away reports whether a host is down, or has reported to this leader and is overdue.

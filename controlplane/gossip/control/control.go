@@ -51,7 +51,7 @@ type Node struct {
 
 // New reads the keys and returns a Node that does nothing until Run.
 func New(cfg Config) (*Node, error) {
-	n := &Node{cfg: cfg, roster: &roster{view: cfg.View}, kick: make(chan struct{}, 1), answers: map[string]answer{}}
+	n := &Node{cfg: cfg, roster: newRoster(cfg.View), kick: make(chan struct{}, 1), answers: map[string]answer{}}
 	host, _, _ := net.SplitHostPort(cfg.Self.Addr)
 	ring := cfg.Ring
 	ring.Meta, ring.Accept = n.meta(0), n.roster.accept
