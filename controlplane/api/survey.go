@@ -18,7 +18,7 @@ import (
 const largeCluster = 5000
 
 // reuse says for how many times its cost a shared survey is good enough.
-type reuse time.Duration
+type reuse int
 
 const (
 	// forPeople lets callers who keep asking take a tenth of a core.

@@ -63,7 +63,8 @@ func (r *round) sortByTarget(steps []*raftv1.Command) {
 }
 
 func (r *round) targetHost(c *raftv1.Command) string {
-	share, _ := r.view.Share(cmp.Or(c.GetCommitDemotion().GetShareId(), c.GetCommitSeal().GetShareId(), c.GetCommitProof().GetShareId(), c.GetActivate().GetShareId()))
+	share, _ := r.view.Share(cmp.Or(
+		c.GetCommitDemotion().GetShareId(), c.GetCommitSeal().GetShareId(), c.GetCommitProof().GetShareId(), c.GetActivate().GetShareId()))
 	target, _ := r.view.Replica(cmp.Or(c.GetPromoteReplica().GetId(), share.GetFencing().GetTargetReplicaId()))
 	return target.GetHostId()
 }

@@ -41,6 +41,7 @@ func (v *visit) readStatus() error {
 	h, err := shared(v, &v.statuses, key, v.askStatus)
 	if err == nil {
 		v.status, v.Stale = h.status, h.stale
+		v.AsOf = v.AsOf.Add(-h.status.GetAge().AsDuration())
 	}
 	return err
 }

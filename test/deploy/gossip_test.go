@@ -22,11 +22,12 @@ func (s *site) addStorageHost(home *server, name string, number int, before, fla
 	return v, v.sh(before + "\ntarn setup --pool tank --join " + token + " " + flags + " 2>&1")
 }
 
-// gossipRing has one node, and a storage host that can find it only through the ring.
+// gossipRing has the leases of a large cluster, one node, and a storage host that can find it only through the ring.
 func gossipRing(s *site) {
 	s1 := s.add("s1", 1, true)
-	s1.sh("tarn setup --pool tank")
+	s1.sh("tarn setup --pool tank --lease-renew 5s")
 	s2, _ := s.addStorageHost(s1, "s2", 2, "", "")
+	s.says(s2.sh("cat /etc/tarn/agent.toml"), `renew = "5s"`)
 	s1.ringHas(3)
 	s2.ringHas(3)
 	s.says(s2.sh("tarn doctor"), "runs on port 7412")

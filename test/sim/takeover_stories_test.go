@@ -1,6 +1,9 @@
 package sim
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 func TestLocalCopyHasFollowedTheDiscardedLog(t *testing.T) {
 	replay(t, 1, cluster{Shape: twoServers, Hosts: 2, Disk: true}, `
@@ -51,5 +54,30 @@ func TestReplacedOwnerServesAgainUnderADiscardedTakeover(t *testing.T) {
 		0s boot s1
 		5.3s take-over s1
 		10s boot s2
+	`)
+}
+
+func TestDiscardedLogHasCompletedAForcedPromotion(t *testing.T) {
+	replay(t, 9000386, cluster{Shape: twoServers, Hosts: 2, LongLeases: true, ShortCertificates: true, FirstCopy: 20 * time.Second}, `
+		0s tree a s2 s1 auto
+		0s allow a 172.16.97.0/24
+		0s one-instant a
+		0s calm
+		30.49s pause-writes a
+		2.34s snapshot a u545720
+		1m16.06s off s2
+		10.51s take-over s1
+		13.19s boot s2
+		10.7s acknowledge a
+		2.29s slow-member a/m 4s
+		3s force a s2
+		50ms slow-member a 4s
+		3s off s1
+		19.55s wait
+		11.76s take-over s2
+		3.5s zfs-rename a/m a/m/p
+		18.93s off s2
+		1.39s boot s1
+		10.32s take-over s1
 	`)
 }
