@@ -41,7 +41,6 @@ func (v *visit) readStatus() error {
 	h, err := shared(v, &v.statuses, key, v.askStatus)
 	if err == nil {
 		v.status, v.Stale = h.status, h.stale
-		v.AsOf = v.AsOf.Add(-h.status.GetAge().AsDuration())
 	}
 	return err
 }
@@ -63,6 +62,9 @@ func (v *visit) askStatus() (*health, error) {
 	}
 	return &health{current, false}, err
 }
+
+// StatusAge returns by how many seconds a large cluster's counts and problems are older than the other facts.
+func (v *visit) StatusAge() int64 { return v.status.GetAge().GetSeconds() }
 
 // NoLeader returns the problem that says why no node leads and how to mend that, or nil.
 func (v *visit) NoLeader() *tarnv1.Problem {
