@@ -21,18 +21,9 @@ type revert struct {
 	to    *version
 }
 
-func (r revert) isIn(s *tarnv1.Share) bool {
-	return slices.ContainsFunc(s.GetFencing().GetLineage(), func(e *tarnv1.LineageEntry) bool { return e.GetReverted() && e.GetEpoch() == r.epoch })
-}
-
 // noteReverts demands that each new revert in the log goes to a state that an operator has chosen. That of one instant is
 // committed together with its promotion, and has a law of its own.
 func (o *oracle) noteReverts() {
-	for _, r := range o.doubtfulReverts {
-		if r.isIn(o.shareWith(r.share)) && !slices.Contains(o.reverts, r) {
-			o.reverts = append(o.reverts, r)
-		}
-	}
 	for s := range o.log.Shares() {
 		lineage := s.GetFencing().GetLineage()
 		for i, e := range lineage {
@@ -67,7 +58,8 @@ func (o *oracle) isChosen(order revertOrder, s *tarnv1.Share, base *state) bool 
 
 // isReverted reports whether an operator has taken a share back to a state without a write.
 func (o *oracle) isReverted(shareID string, v *version) bool {
-	return slices.ContainsFunc(o.reverts, func(r revert) bool { return r.share == shareID && v.epoch < r.epoch && !r.to.includes(v) })
+	takesBack := func(r revert) bool { return r.share == shareID && v.epoch < r.epoch && !r.to.includes(v) }
+	return slices.ContainsFunc(o.reverts, takesBack) || slices.ContainsFunc(o.doubtfulReverts, takesBack)
 }
 
 // checkRevert demands that the first writer of a revert's epoch has the files of the chosen state. It forgets a revert that
