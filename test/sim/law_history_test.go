@@ -177,6 +177,7 @@ func (o *oracle) byHand(command func() error) error {
 		for _, d := range o.history.deliveries {
 			delete(d.due, h)
 		}
+		o.history.inherited = slices.DeleteFunc(o.history.inherited, func(original *holding) bool { return original.guid == h.guid })
 		h.prunedOnOwner = h.prunedOnOwner || h.in.active
 		if snap, is := o.history.usersSnapshots[h.guid]; is && h.in.active {
 			o.orders.give(deleteSnapshot, snap)
