@@ -36,3 +36,14 @@ func TestDelayedReportDoesNotShortenALoss(t *testing.T) {
 		t.Errorf("after a prompt report without a lag, it is at most %s behind", behind)
 	}
 }
+
+func TestCopyThatWentBackToAForkLosesItsLag(t *testing.T) {
+	now, aside := time.Unix(1e9, 0), []*tarnv1.DivergentCopy{{BaseGuid: 1}}
+	following := newSeen("h", &tarnv1.ReplicaReport{HeadGuid: 2, HeadCreatedAt: timestamppb.New(now), Lag: durationpb.New(time.Second)}, nil, now)
+	for want, copies := range map[bool][]*tarnv1.DivergentCopy{true: nil, false: aside} {
+		back := &tarnv1.ReplicaReport{HeadGuid: 1, HeadCreatedAt: timestamppb.New(now.Add(-time.Hour)), DivergentCopies: copies}
+		if known := newSeen("h", back, following, now).current(); known != want {
+			t.Errorf("with the divergent copies %v, its lag is known: %v", copies, known)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -49,6 +50,14 @@ func stepped(old, r *tarnv1.ReplicaReport) bool {
 		old.GetCheckedOpId() == "" && r.GetCheckedOpId() != ""
 }
 
+// wentBack reports whether a replica has gone back to an earlier state between two reports: to its group's instant, or to
+// the base of data that it has put aside.
+func wentBack(old, r *tarnv1.ReplicaReport) bool {
+	earlier := r.GetHeadCreatedAt().AsTime().Before(old.GetHeadCreatedAt().AsTime())
+	atFork := slices.ContainsFunc(r.GetDivergentCopies(), func(d *tarnv1.DivergentCopy) bool { return d.GetBaseGuid() == r.GetHeadGuid() })
+	return earlier && r.GetAtInstant() || atFork && (earlier || len(r.GetDivergentCopies()) > len(old.GetDivergentCopies()))
+}
+
 // newSeen builds the record for a new report. If the report has no lag, it carries the previous lag
 // over, which stays valid across a restart of the agent. It drops that lag when the replica's data is
 // gone or its newest snapshot has changed under another epoch. In a new epoch the source may be
@@ -75,8 +84,8 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 		}
 	}
 	seen.addMark(old)
-	if old != nil && r.GetAtInstant() && r.GetHeadCreatedAt().AsTime().Before(old.Report.GetHeadCreatedAt().AsTime()) {
-		old = nil // the group's instant has gone back, so the last lag is too short
+	if old != nil && wentBack(old.Report, r) {
+		old = nil // the last lag is too short
 	}
 	switch {
 	case r.GetLag() != nil || r.GetWritable():
