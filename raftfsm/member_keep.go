@@ -105,3 +105,14 @@ func usesPoliciesOf14(cmd *raftv1.Command) bool {
 	}
 	return cmd.GetSetReplicaKeep().GetFollowGroup() || slices.ContainsFunc(policies, extraspec.KeepsNames)
 }
+
+// inheritFormerKeeps gives the first replica of a new member the grace of its group's former policies. Its dataset may
+// have been a member before, and have their history.
+func (tx *txn) inheritFormerKeeps(replicaID string, ofGroup *tarnv1.Replica) {
+	former := slices.DeleteFunc(slices.Clone(ofGroup.GetFormerKeeps()), (*tarnv1.FormerKeep).GetRecovered)
+	if r, _ := tx.s.Replica(replicaID); tx.s.minVersion >= Version14 && len(former) > 0 {
+		next := proto.CloneOf(r)
+		next.FormerKeeps = former
+		tx.putReplica(next)
+	}
+}

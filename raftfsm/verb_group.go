@@ -81,6 +81,7 @@ func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
 		return false
 	}
 	tx.storeNewShare(s, r, host)
+	tx.inheritFormerKeeps(r.GetId(), owner)
 	tx.raiseAccess(s)
 	return true
 }

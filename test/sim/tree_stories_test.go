@@ -226,3 +226,21 @@ func TestLossEndsAlthoughTheTreeHasGrownMeanwhile(t *testing.T) {
 		40s boot s1
 	`)
 }
+
+func TestMembersThatReturnGetTheGraceOfAShortenedPolicy(t *testing.T) {
+	replay(t, 11002569, cluster{Shape: threeNodes, Hosts: 4, ShortCertificates: true, FirstCopy: 20 * time.Second}, `
+		0s tree a s3 s2 manual
+		0s allow a 172.16.97.0/24
+		9.48s lag s2
+		14.58s deny 172.16.97.0/24
+		1m11.42s off s3
+		3.59s force a s2
+		6.68s boot s3
+		12.54s wait
+		56.95s wait
+		8.33s keep-copy a s3 none later
+		1m6s off s2
+		5.86s fail-over s2
+		8.33s wait
+	`)
+}
