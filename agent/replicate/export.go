@@ -57,6 +57,8 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		w.exports.paths, w.exports.ruleErrs, w.s.export = nil, nil, &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
 		return nil
 	}
+	ctx, cancel := w.whileMounted(ctx)
+	defer cancel()
 	paths, ruleErrs, err := w.cfg.Exports.Apply(ctx, mountpoint, want, a.readOnly)
 	if err != nil {
 		if HasEndpoint(want) {

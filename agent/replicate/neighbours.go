@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -88,15 +90,33 @@ func peerResyncs(a *tarnv1.Assignment) map[string]uint64 {
 
 // noticeTracking marks the facts as stale if the cadence has found the dataset unexpectedly unmounted.
 func (w *Worker) noticeTracking() {
-	t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
-	if !ok || t.Listed.IsZero() || w.s.isSource() {
-		return
-	}
-	if w.s.f.ds.Mounted && !t.Mounted && t.Listed.After(w.s.mountedAt) {
+	if at, found := w.foundUnmounted(w.s.mountedAt); found && !w.s.isSource() && w.s.f.ds.Mounted {
 		w.stale = true
-		w.lostMount(t.Listed.Sub(w.s.mountedAt))
-		w.s.mountedAt = t.Listed
+		w.lostMount(at.Sub(w.s.mountedAt))
+		w.s.mountedAt = at
 	}
+}
+
+// foundUnmounted reports whether the cadence has found the dataset unmounted after a time, and when.
+func (w *Worker) foundUnmounted(after time.Time) (at time.Time, found bool) {
+	t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
+	return t.Listed, ok && !t.Mounted && t.Listed.After(after)
+}
+
+// whileMounted returns a context that ends when a dataset of a tree loses its mount. Its export waits for the members
+// inside it, and those then wait for that mount.
+func (w *Worker) whileMounted(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	if mountedAt := w.s.mountedAt; w.s.inTree() && w.s.mounted() {
+		go func() {
+			for loop.Sleep(ctx, time.Second) == nil {
+				if _, found := w.foundUnmounted(mountedAt); found {
+					cancel()
+				}
+			}
+		}()
+	}
+	return ctx, cancel
 }
 
 // lastsFor is how long a mount must have lasted for its loss to count as a one-time event, which is

@@ -244,3 +244,16 @@ func TestMembersThatReturnGetTheGraceOfAShortenedPolicy(t *testing.T) {
 		8.33s wait
 	`)
 }
+
+func TestTreeLosesItsMountsWhileItsExportWaitsForAMember(t *testing.T) {
+	replay(t, 11002580, cluster{Shape: withWitness, Hosts: 2, FirstCopy: 5 * time.Second, Latency: 2 * time.Millisecond}, `
+		0s tree a s2 s1 manual
+		0s allow a 172.16.97.0/24
+		0s one-instant a
+		0s calm
+		400ms delete-copy a s1
+		80ms revert a 0s
+		1440ms cut s2 s1 n1
+		45.6s lose-pool s2
+	`)
+}
