@@ -211,6 +211,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds, g.Confidential = w.past, w.serveProperties, w.l.place != "", w.cfg.PoolEncrypts
+	g.Spare = w.pruner.Spare
 	g.Verify, g.InPlace, g.Until = w.homeIn("", "").Verify, w.catalog.Replica, zfs.GUID(w.until.Load())
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
@@ -305,8 +306,8 @@ func (w *Worker) failed(k kind, err error) {
 		w.failures[k] = f
 	}
 	f.add(err, time.Now())
-	if latest := f.last.Add(lookAgain); (k == doClaim || k == doExport && HasEndpoint(w.s.a.GetExports())) && f.until.After(latest) {
-		f.until = latest // no event signals a repaired network, or a path that has become free
+	if longest := w.longestBackoff(k); longest > 0 && f.until.After(f.last.Add(longest)) {
+		f.until = f.last.Add(longest)
 	}
 	if k == doPullStaging && w.feed.follow != nil && w.s.news == 0 && f.tolerated() {
 		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
@@ -320,6 +321,18 @@ func (w *Worker) failed(k kind, err error) {
 		return
 	}
 	w.log.Warn("action failed", "action", string(k), "attempt", f.count, "err", sentence)
+}
+
+// longestBackoff limits the pause before an action that clients wait for, since no event signals a repaired network or
+// disk, or a path that has become free. It returns 0 for other actions.
+func (w *Worker) longestBackoff(k kind) time.Duration {
+	switch {
+	case k == doClaim, k == doExport && HasEndpoint(w.s.a.GetExports()):
+		return lookAgain
+	case k == doExport:
+		return 5 * lookAgain
+	}
+	return 0
 }
 
 func (w *Worker) phase(name string, begun time.Time) { w.cfg.Hooks.Phase(name, time.Since(begun)) }

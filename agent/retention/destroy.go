@@ -3,7 +3,6 @@ package retention
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"tarn/zfs"
@@ -12,11 +11,10 @@ import (
 // destroy destroys the listed snapshots by name in one call. The caller must have just verified their
 // GUIDs. If the call fails, destroy tries each snapshot separately.
 func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) error {
-	spared := p.protect(map[zfs.GUID]bool{}) // Spare may have been called since the decision
-	list = slices.DeleteFunc(slices.Clone(list), func(v zfs.Version) bool { return spared[v.GUID] })
-	if len(list) == 0 {
+	if list = p.doom(list); len(list) == 0 { // Spare may have been called since the decision
 		return nil
 	}
+	defer p.doom(nil)
 	names := make([]string, len(list))
 	for i, v := range list {
 		names[i] = v.Name

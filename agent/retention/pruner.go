@@ -31,7 +31,7 @@ const (
 	refusedFor = 10 * time.Minute
 	// busyFor replaces refusedFor if the snapshot was only busy.
 	busyFor = 30 * time.Second
-	// spareFor is how long Spare protects a snapshot that a user is about to revert to.
+	// spareFor is how long Spare protects a snapshot that a user is about to revert to, or with which a new copy begins.
 	spareFor = 5 * time.Minute
 	// holdsAge is how long the holds of a snapshot count as unchanged while their number is.
 	holdsAge = time.Hour
@@ -113,6 +113,7 @@ type Pruner struct {
 	calendar calendar
 	last     lastRun
 	spared   map[zfs.GUID]time.Time // until when
+	doomed   zfs.History            // they are being destroyed
 	repeats  map[pair]bool          // whether the two have the same files
 }
 
@@ -179,11 +180,22 @@ func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen *inventory
 	return o, true, nil
 }
 
-// Spare keeps a snapshot for some minutes, in which an assignment that needs it may arrive.
-func (p *Pruner) Spare(guid zfs.GUID) {
+// Spare keeps a snapshot for some minutes, in which an assignment or a hold for it may arrive. It returns false if the
+// snapshot is being destroyed.
+func (p *Pruner) Spare(guid zfs.GUID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spared[guid] = time.Now().Add(spareFor)
+	_, late := p.doomed.Find(guid)
+	return !late
+}
+
+// doom returns the snapshots of list that are not spared, and makes Spare fail for them until the next call.
+func (p *Pruner) doom(list []zfs.Version) []zfs.Version {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.doomed = slices.DeleteFunc(slices.Clone(list), func(v zfs.Version) bool { return time.Now().Before(p.spared[v.GUID]) })
+	return p.doomed
 }
 
 // protect adds the spared snapshots to a set.

@@ -185,3 +185,20 @@ func TestLentStateStays(t *testing.T) {
 		t.Error("the state stays after the recovery")
 	}
 }
+
+func TestSnapshotIsEitherSparedOrDestroyed(t *testing.T) {
+	r := newRig(t)
+	r.snapshots("tarn.0", "tarn.1", "tarn.2")
+	_, list, _ := r.fs.Peek(testDataset)
+	if !r.pruner.Spare(list[0].GUID) {
+		t.Error("a snapshot cannot be spared before retention has run")
+	}
+	tooLate := false
+	r.fs.SetHooks(func(_ int, op, _ string) error {
+		tooLate = tooLate || op == "destroy" && !r.pruner.Spare(list[1].GUID)
+		return nil
+	}, nil)
+	if got := names(r.run().Left); !slices.Equal(got, []string{"tarn.0", "tarn.2"}) || !tooLate {
+		t.Errorf("left: %v; Spare has failed during the destruction: %v", got, tooLate)
+	}
+}

@@ -112,6 +112,10 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 		s.recordStep(g, req, p)
 		return p, nil, nil
 	}
+	// A new copy begins with the oldest state, which may be about to expire, and has no other base.
+	if p.step.Kind == KindFull && g.Spare != nil && !g.Spare(p.to.GUID) {
+		return p, nil, fmt.Errorf("retention is destroying %s: %w", p.to.Name, zfs.ErrNotExist)
+	}
 	flags, err := s.flags(ctx, g, req)
 	if err != nil {
 		return p, nil, err

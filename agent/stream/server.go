@@ -65,6 +65,8 @@ type Grant struct {
 	// Past returns the snapshots to send to a receiver in addition to users' snapshots and the newest.
 	// have is ordered newest first. Optional.
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
+	// Spare keeps retention from destroying a snapshot for some minutes, and returns false if it is too late. Optional.
+	Spare func(zfs.GUID) bool
 	// Until is the last snapshot to send, or 0 for the newest.
 	Until zfs.GUID
 	// LastOnly leaves out all snapshots before that one, also users'.
