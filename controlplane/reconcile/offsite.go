@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -54,7 +55,8 @@ func (r *round) endRecovery(s *shareFacts) {
 	r.recovered[whole.GetId()] = true
 	c := &raftv1.EndRecovery{ShareId: whole.GetId(), Epoch: whole.GetFencing().GetEpoch(), Heads: map[string]uint64{}}
 	for _, m := range append(r.view.MembersOf(whole), whole) {
-		if c.Heads[m.GetId()] = r.facts(m).recoveredHead(); c.GetHeads()[m.GetId()] == 0 {
+		facts := r.facts(m)
+		if c.Heads[m.GetId()] = cmp.Or(facts.recoveredHead(), r.headAfterDiscardedRecovery(facts)); c.GetHeads()[m.GetId()] == 0 {
 			return
 		}
 	}
@@ -70,6 +72,16 @@ func (s *shareFacts) recoveredHead() uint64 {
 		}
 	}
 	return owner.GetHeadGuid()
+}
+
+// headAfterDiscardedRecovery returns the owner's newest snapshot if a discarded log has ended the recovery, or else 0. The
+// owner then has a later epoch, and refuses to follow the source again.
+func (r *round) headAfterDiscardedRecovery(s *shareFacts) uint64 {
+	said, ok := reportedEpoch(s.replica(s.owner()), s.report(s.owner()))
+	if !ok || said.epoch <= s.fencing.GetEpoch() || r.view.Index() >= raftfsm.RestoredGap {
+		return 0
+	}
+	return said.report.GetHeadGuid()
 }
 
 // removedSnapshots returns the deletions that a replica has caught up with.

@@ -125,13 +125,13 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 }
 
 // canBeWithdrawn is false if a loss names a snapshot, or its former owner has been active again, or lacks the dataset
-// that it has served, or another tool has left that dataset no snapshot in common with the share.
+// that it has served, or another tool has destroyed the last snapshot that this dataset had in common with the share.
 func (o *oracle) canBeWithdrawn(s *tarnv1.Share, l *tarnv1.Loss) bool {
 	_, stays := o.log.Replica(l.GetReplicaId())
 	servedAgain := func(e *tarnv1.LineageEntry) bool {
 		return e.GetOwnerReplicaId() == l.GetReplicaId() && e.GetEpoch() > l.GetReport().GetEpochTo()
 	}
-	hadNoBase := func(d *tarnv1.DivergentCopy) bool { return d.GetBaseGuid() == 0 }
+	hadNoBase := func(d *tarnv1.DivergentCopy) bool { return d.GetBaseGuid() != l.GetReport().GetKeptGuid() }
 	if former, _ := o.log.Replica(l.GetReplicaId()); slices.ContainsFunc(former.GetDivergentCopies(), hadNoBase) && slices.ContainsFunc(o.w.hosts, (*machine).wasTouched) {
 		return false
 	}

@@ -81,3 +81,18 @@ func TestDiscardedLogHasCompletedAForcedPromotion(t *testing.T) {
 		10.32s take-over s1
 	`)
 }
+
+func TestDiscardedLogHasEndedARecovery(t *testing.T) {
+	replay(t, 11001490, cluster{Shape: twoServers, Hosts: 2, Offsite: true, FirstCopy: 20 * time.Second}, `
+		0s share a s2 readable manual
+		0s copy a s1
+		0s copy a box
+		0s calm
+		30s recover-at a box 5s
+		4s off s2
+		3s take-over s1
+		20s off s1
+		3s boot s2
+		3.5s take-over s2
+	`)
+}
