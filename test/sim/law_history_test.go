@@ -214,12 +214,19 @@ func (o *oracle) checkReason(h *holding) {
 	case d.aside:
 		o.w.broken(historyIsKept, "%s has destroyed %s in the divergent copy %s", d.place, o.describe(h.version), d.name)
 	case o.whyKept(h) == "":
+	case d.machine.host.offsite && o.isOfDiscardedLog(h):
 	case o.mayShed(d) && !o.isUsers(h) && o.history.has(func(other *holding) bool { return other.version == h.version }):
 	case !d.distant && (!stays || time.Since(o.history.lastDeleting[d.replica]) < removalTime):
 		o.history.inherited = append(o.history.inherited, h)
 	default:
 		o.w.broken(historyIsKept, "%s has destroyed %s, %s", d.place, o.describe(h.version), o.whyKept(h))
 	}
+}
+
+// isOfDiscardedLog reports whether a state is a user's snapshot that only a discarded log has listed.
+func (o *oracle) isOfDiscardedLog(h *holding) bool {
+	listed := func(s *tarnv1.Snapshot) bool { return zfs.GUID(s.GetGuid()) == h.guid }
+	return o.isUsers(h) && o.voidedLog != nil && !slices.ContainsFunc(slices.Collect(o.log.Snapshots()), listed)
 }
 
 // mayShed reports whether a dataset is that of an owner whose pool has been full. It may have become that since the last look.
