@@ -7,22 +7,31 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// checkFlags refuses flags that contradict each other, and warns of those that have no effect.
+// checkFlags warns of flags that are overridden or have no effect. It refuses only a second --to, since a person who
+// gives two places wants both.
 func (a *app) checkFlags(args []string) error {
-	seen := map[*kong.Flag]bool{}
+	times := map[*kong.Flag]int{}
 	for _, flag := range a.givenFlags() {
-		if seen[flag] && !flag.IsCumulative() && a.hasTwoValues(flag, args) {
-			return usage("--%s is given twice, with different values", flag.Name).next("give one of them")
-		}
-		if flag.Tag.Has("audit") && a.Because != "" && a.Because != flag.Target.String() {
-			return usage("the reason is given twice, by --because and by --reason").next("give one of them")
-		}
-		seen[flag] = true
-		if other := flag.Tag.Get("with"); other != "" && !a.isOn(other) {
-			a.warnOfUnused(flag.Name, "--"+other)
+		switch times[flag]++; {
+		case times[flag] == 1:
+			a.warnOfIneffective(flag)
+		case times[flag] > 2 || flag.IsCumulative() || !a.hasTwoValues(flag, args):
+		case flag.Name == "to":
+			return usage("--to is given twice, with different values").next("run the command once for each")
+		default:
+			a.Warn("--" + flag.Name + " is given twice; the later value counts")
 		}
 	}
 	return nil
+}
+
+func (a *app) warnOfIneffective(flag *kong.Flag) {
+	if flag.Tag.Has("audit") && a.Because != "" && a.Because != flag.Target.String() {
+		a.Warn("the reason is given twice; that of --because counts")
+	}
+	if other := flag.Tag.Get("with"); other != "" && !a.isOn(other) {
+		a.warnOfUnused(flag.Name, "--"+other)
+	}
 }
 
 // givenFlags returns the flags of the command line in their order, without those from the environment.

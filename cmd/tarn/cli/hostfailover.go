@@ -27,7 +27,7 @@ type hostFailover struct {
 
 // failoverFlags are the flags of the failover of a host or a zone.
 type failoverFlags struct {
-	command.YesFlag
+	Yes              bool           `help:"Do not ask for confirmation. Without a terminal, nothing is taken over unless --yes and --reason are given."`
 	Reason           string         `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
 	MaxLoss          *time.Duration `help:"Skip shares whose best replica lagged by more than this when the host stopped responding." placeholder:"DURATION"`
 	AttestHostIsDown bool           `help:"Attest that you have made sure that each lost host is off. This is recorded in the audit log."`

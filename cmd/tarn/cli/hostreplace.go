@@ -83,7 +83,7 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 			command.Plural(int(old.GetReplicaCount()), "replica"), old.GetName())
 	}
 	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
-		flags := failoverFlags{YesFlag: c.YesFlag, Reason: c.reason(), AttestHostIsDown: c.AttestHostIsDown, DryRun: c.DryRun, Timeout: c.Timeout}
+		flags := failoverFlags{Yes: c.Yes, Reason: c.reason(), AttestHostIsDown: c.AttestHostIsDown, DryRun: c.DryRun, Timeout: c.Timeout}
 		if err = (&hostFailover{c.hostArg, flags}).Run(ctx, a, a.api); err != nil && !c.DryRun {
 			fmt.Fprintf(a.stderr, "no replica is made anew until each share of %s is taken over or deleted\n", old.GetName())
 		}

@@ -116,6 +116,7 @@ func promotedText(share, place string, answer *tarnv1.PromoteReplicaResponse, wa
 
 type replicaPromote struct {
 	waitFlags
+	command.YesFlag
 	promoteFlags
 	Replica string `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
 }
@@ -125,7 +126,7 @@ func (c *replicaPromote) Run(ctx context.Context, a *app, _ *client.Client) erro
 	if err != nil {
 		return err
 	}
-	answer, err := c.start(ctx, a, id, c.waitFlags, false)
+	answer, err := c.start(ctx, a, id, c.waitFlags, c.Yes)
 	if err != nil {
 		return err
 	}
@@ -135,6 +136,7 @@ func (c *replicaPromote) Run(ctx context.Context, a *app, _ *client.Client) erro
 
 type groupPromote struct {
 	waitFlags
+	command.YesFlag
 	promoteFlags
 	Group string `arg:"" help:"Name, id, dataset or path of the group."`
 	To    string `required:"" help:"Host or zone of the copy that takes over." placeholder:"HOST"`
@@ -149,7 +151,7 @@ func (c *groupPromote) Run(ctx context.Context, a *app, _ *client.Client) error 
 	if err != nil {
 		return err
 	}
-	answer, err := c.start(ctx, a, id, c.waitFlags, false)
+	answer, err := c.start(ctx, a, id, c.waitFlags, c.Yes)
 	if err != nil {
 		return err
 	}

@@ -280,7 +280,7 @@ type replicaList struct {
 
 func (c *replicaList) request(ctx context.Context, a *app) (*tarnv1.ListReplicasRequest, error) {
 	if c.Of != "" && c.Share != "" && c.Of != c.Share {
-		return nil, usage("the share is given twice, %q and %q", c.Of, c.Share)
+		a.Warn("the share is given twice; that of --share counts")
 	}
 	state, err := parseEnum[tarnv1.ReplicaState]("--replica-state", c.ReplicaState)
 	if err != nil {

@@ -55,7 +55,7 @@ type root struct {
 	Events           eventsCmd           `cmd:"" group:"cluster" help:"List recent changes, or print them as they happen with --follow."`
 	Message          messageCmd          `cmd:"" group:"cluster" help:"Messages that explain why a background operation failed."`
 	Prometheus       prometheusCmd       `cmd:"" group:"cluster" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
-	Runbook          runbookCmd          `cmd:"" group:"cluster" help:"Print the instructions for handling an alert."`
+	Runbook          runbookCmd          `cmd:"" group:"cluster" help:"Print the procedure for an alert, a problem or an emergency. Needs no cluster."`
 	Operator         operatorCmd         `cmd:"" group:"cluster" help:"Administration of the control plane."`
 	Restore          local.RestoreCmd    `cmd:"" group:"cluster" help:"Restore a control-plane backup on this machine. For files see tarn file."`
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"tarn/controlplane/problem"
@@ -45,15 +46,18 @@ func (c *runbookCmd) Run(a *app) error {
 	return nil
 }
 
-// anchor returns the form of a heading that Markdown links use: lower case, with hyphens for spaces.
+// anchor returns the form of a heading that Markdown links use: lower case, without punctuation, and with hyphens for
+// spaces.
 func anchor(heading string) string {
-	return strings.ReplaceAll(strings.ToLower(strings.TrimLeft(heading, "#")), " ", "-")
+	return strings.Join(strings.Fields(punctuation.ReplaceAllString(strings.ToLower(heading), "")), "-")
 }
+
+var punctuation = regexp.MustCompile(`[^\w -]`)
 
 // runbookSections returns the sections of all runbook pages, in order.
 func runbookSections() []string {
 	var all []string
-	for _, page := range docs.Runbooks() {
+	for _, page := range slices.Concat(docs.Runbooks(), docs.Guides()) {
 		all = append(all, sections(page)...)
 	}
 	return all

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -22,6 +23,9 @@ func TestRunbook(t *testing.T) {
 		{strings.Fields("runbook newer than the restored state"), 0, "## Newer than the backup\n"},
 		{strings.Fields("runbook unknown to the backup"), 0, "## Unknown to the backup\n"},
 		{strings.Fields("runbook unknown to the restored state"), 0, "## Unknown to the backup\n"},
+		{strings.Fields("runbook restoring the control plane"), 0, "tarn restore"},
+		{strings.Fields("runbook changing a servers address"), 0, "--address"},
+		{strings.Fields("runbook I lost"), 0, "| a file or a directory |"},
 		{[]string{"runbook", "nothing"}, exitNotFound, "`tarn runbook` lists them"},
 	} {
 		var out bytes.Buffer
@@ -63,6 +67,21 @@ func TestRunbookKeepsItsAnchors(t *testing.T) {
 	for _, id := range []string{"newer-than-the-restored-state", "unknown-to-the-restored-state"} {
 		if n := strings.Count(strings.Join(docs.Runbooks(), ""), `<a id="`+id+`"></a>`); n != 1 {
 			t.Errorf("%d anchors are called %s", n, id)
+		}
+	}
+}
+
+// A person who has lost something has no browser at hand, so each link of that table has to be a runbook.
+func TestRunbookHasEachProcedureOfTheTableOfLosses(t *testing.T) {
+	table, _, _ := strings.Cut(docs.Guides()[0], "\n## ")
+	links := regexp.MustCompile(`#([a-z-]+)\)`).FindAllStringSubmatch(table, -1)
+	if len(links) < 10 {
+		t.Fatalf("the table has only %d links", len(links))
+	}
+	for _, link := range links {
+		var out bytes.Buffer
+		if code := Run(t.Context(), []string{"runbook", link[1]}, nil, strings.NewReader(""), &out, &out); code != 0 || strings.Count(out.String(), "\n") < 4 {
+			t.Errorf("runbook %s ends with %d:\n%s", link[1], code, &out)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func (c *shareTypeCreate) specs(a *app) (map[string]string, error) {
 	for key, value := range short {
 		own, given := specs[key]
 		if given && a.given(flags[key]) && !strings.EqualFold(own, value) {
-			return nil, usage("%s is given twice: by --spec and by --%s", key, flags[key])
+			a.Warn(fmt.Sprintf("%s is given by --spec and by --%s; that of --spec counts", key, flags[key]))
 		}
 		if !given && value != "" {
 			specs[key] = value

@@ -139,7 +139,7 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 		return err
 	}
 	failover := hostFailover{hostArg{h.GetName()}, failoverFlags{
-		YesFlag:          command.YesFlag{Yes: !a.WillAsk(c.Yes)},
+		Yes:              !a.WillAsk(c.Yes),
 		Reason:           cmp.Or(c.Reason, h.GetName()+" is off"),
 		AttestHostIsDown: true,
 		DryRun:           c.DryRun,

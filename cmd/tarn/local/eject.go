@@ -18,8 +18,11 @@ import (
 type PoolEjectCmd struct {
 	Pool   string `arg:"" help:"Name of a pool of this host that has only off-site or local copies."`
 	Now    bool   `help:"Only finish the running transfers, and do not bring the local copies up to date first." xor:"now"`
-	Strict bool   `help:"Exit with code 5 if the pool was exported without the newest states." xor:"now"`
+	Strict bool   `help:"Exit with code 5 if the pool was exported without the newest states. An off-site host first waits for them, as tarn offsite wait does." xor:"now"`
 }
+
+// offsitePatience is how long --strict waits for the turn of an off-site host's copies.
+const offsitePatience = 12 * time.Hour
 
 // Run brings the pool up to date, waits for its transfers, and exports it.
 func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
@@ -34,8 +37,8 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 		return err
 	}
 	current, moment := false, "its copies may be behind: it has the states that arrived before this command"
-	if !c.Now && !d.agent.Offsite.Enabled {
-		current, moment = c.catchUp(ctx, a, d.agent.Name)
+	if !c.Now && (c.Strict || !d.agent.Offsite.Enabled) {
+		current, moment = c.catchUp(ctx, a, d.agent)
 	}
 	lock, err := offsite.LockPool(ctx, d.agent.PaceDir(), c.Pool, func() {
 		fmt.Fprintln(a.Stderr, "waiting for the transfers to the pool; `tarn replica list` on a server shows how far they are")
@@ -53,16 +56,22 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 	}
 	late := command.Fail(command.ExitUnavailable, "pool %s was not brought up to date", c.Pool)
 	if d.agent.Offsite.Enabled {
-		return late.Next("an off-site host cannot order that; run `tarn offsite wait`, and then this command without --strict")
+		return late.Next("after `zpool import %s`, `tarn doctor` says why", c.Pool)
 	}
 	return late.Next("after `zpool import %s`, `tarn status` says why", c.Pool)
 }
 
 // catchUp brings the pool's copies up to this moment, and returns a sentence about the result. The disk can be taken out
 // also without a cluster, so a failure is only reported.
-func (c *PoolEjectCmd) catchUp(ctx context.Context, a *App, host string) (current bool, result string) {
+func (c *PoolEjectCmd) catchUp(ctx context.Context, a *App, host *conf.Config) (current bool, result string) {
 	moment := time.Now().Format(time.RFC3339)
-	if err := a.API.CatchUp(ctx, host, c.Pool); err != nil {
+	var err error
+	if host.Offsite.Enabled { // it cannot order a transfer
+		err = (&OffsiteWaitCmd{Timeout: offsitePatience}).Run(ctx, a)
+	} else {
+		err = a.API.CatchUp(ctx, host.Name, c.Pool)
+	}
+	if err != nil {
 		return false, "it was not brought up to date: " + command.ErrorText(err)
 	}
 	return true, "its copies have all that was written before " + moment

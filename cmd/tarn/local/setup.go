@@ -71,6 +71,9 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	if err = cmp.Or(err, needRoot()); err != nil {
 		return err
 	}
+	if a.Config != a.Env["TARN_CONFIG"] && a.Config != install.ClientFile {
+		a.Warn("--config has no effect without --invite: setup works on this machine, with " + install.ClientFile)
+	}
 	a.Config = install.ClientFile
 	if c.Leave {
 		return c.leave(ctx, a)
