@@ -104,8 +104,11 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 }
 
 // completeUntil returns the time up to which a snapshot has the share's writes. A former owner may have taken it after it
-// was replaced, and it then lacks all writes of the later epochs.
+// was replaced, and it then lacks all writes of the later epochs. Another tool's snapshot of a copy has no more than the one before.
 func (s *state) completeUntil(v zfs.Version) time.Time {
+	if shared, ok := s.f.versions.Find(s.tail.shared); ok && s.following() && s.mayBeTail() && v.GUID == s.f.versions.Newest().GUID {
+		v = shared
+	}
 	epoch := s.epochOf(v)
 	for _, e := range s.a.GetLineage() {
 		if epoch != 0 && e.GetEpoch() > epoch && e.GetAt() != nil && e.GetAt().AsTime().Before(v.Creation) && e.GetBaseGuid() != uint64(v.GUID) {

@@ -98,15 +98,15 @@ func (w *Worker) baselessReport() *tarnv1.ReplicaError {
 }
 
 // noticeLostHead makes a secondary pull again if its own newest state is missing from the facts f. An idle source announces
-// no head that would do that.
+// no head that would do that. The target of a promotion reports it too, since its loss is then longer than its last lag.
 func (w *Worker) noticeLostHead(f facts) {
 	last := w.s.lastState()
-	if _, stays := f.versions.Find(last); stays || last == 0 || !w.s.following() {
+	if _, stays := f.versions.Find(last); stays || last == 0 || !w.s.following() && !w.s.a.GetSeal() {
 		return
 	}
 	w.s.wantPull = true
 	w.mu.Lock()
-	w.view.clock.reset()
+	w.view.clock = lagClock{lostHead: true}
 	w.mu.Unlock()
 }
 

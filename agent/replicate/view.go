@@ -68,10 +68,12 @@ type lagClock struct {
 	asOf  time.Time // zero: never known
 	known map[zfs.GUID]time.Time
 	order []zfs.GUID
+	// lostHead is set from the loss of the newest state until the lag is known again.
+	lostHead bool
 }
 
 // reset clears the clock, for a new source or a new history.
-func (c *lagClock) reset() { *c = lagClock{} }
+func (c *lagClock) reset() { *c = lagClock{lostHead: c.lostHead} }
 
 // recordSource records that the source's live data equaled the snapshot head at the time asOf.
 func (c *lagClock) recordSource(head zfs.GUID, asOf time.Time) {
@@ -97,7 +99,7 @@ func (c *lagClock) recordSource(head zfs.GUID, asOf time.Time) {
 // holds records that this replica has received the snapshot head.
 func (c *lagClock) holds(head zfs.GUID) {
 	if t := c.known[head]; t.After(c.asOf) {
-		c.asOf = t
+		c.asOf, c.lostHead = t, false
 	}
 }
 

@@ -249,6 +249,7 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 		return nil
 	}
 	r := proto.CloneOf(v.report)
+	r.LostHead = v.clock.lostHead
 	if v.pull != nil {
 		r.Transfer = v.pull.Progress()
 	}

@@ -47,3 +47,12 @@ func TestCopyThatWentBackToAForkLosesItsLag(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyThatAnotherProgramRolledBackLosesItsLag(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	following := newSeen("h", &tarnv1.ReplicaReport{HeadGuid: 2, HeadCreatedAt: timestamppb.New(now), Lag: durationpb.New(time.Second)}, nil, now)
+	back := &tarnv1.ReplicaReport{HeadGuid: 1, HeadCreatedAt: timestamppb.New(now.Add(-time.Hour)), LostHead: true}
+	if newSeen("h", back, following, now).current() {
+		t.Error("it keeps the lag of its lost state")
+	}
+}

@@ -50,12 +50,12 @@ func stepped(old, r *tarnv1.ReplicaReport) bool {
 		old.GetCheckedOpId() == "" && r.GetCheckedOpId() != ""
 }
 
-// wentBack reports whether a replica has gone back to an earlier state between two reports: to its group's instant, or to
-// the base of data that it has put aside.
+// wentBack reports whether a replica has gone back to an earlier state between two reports: to its group's instant, to
+// the base of data that it has put aside, or by another program's rollback.
 func wentBack(old, r *tarnv1.ReplicaReport) bool {
 	earlier := r.GetHeadCreatedAt().AsTime().Before(old.GetHeadCreatedAt().AsTime())
 	atFork := slices.ContainsFunc(r.GetDivergentCopies(), func(d *tarnv1.DivergentCopy) bool { return d.GetBaseGuid() == r.GetHeadGuid() })
-	return earlier && r.GetAtInstant() || atFork && (earlier || len(r.GetDivergentCopies()) > len(old.GetDivergentCopies()))
+	return earlier && (r.GetAtInstant() || r.GetLostHead()) || atFork && (earlier || len(r.GetDivergentCopies()) > len(old.GetDivergentCopies()))
 }
 
 // newSeen builds the record for a new report. If the report has no lag, it carries the previous lag

@@ -34,6 +34,7 @@ const (
 	flawProperties
 	flawAhead
 	flawNoStreams
+	flawNoBase
 	flawUnreachable
 	flawLostZone
 	flawLacksMember
@@ -145,6 +146,7 @@ func (r *round) copyFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 	report, rpo := s.report(rep.GetId()), assignment.RPO(s.Share)
 	lag, known := r.obs.Lag(s.heard(rep.GetId()))
 	all := flawSuspect.when(r.view.Suspect(rep)) | flawNoStreams.when(s.report(s.owner()).GetStreamsStopped()) |
+		flawNoBase.when(report.GetError().GetNeedsFullStream()) |
 		flawUnbound.when(!r.view.Bound(s.Share, rep) && (r.stonith(s.replica(s.owner()).GetHostId()) == nil || r.ownerPoolLost(s))) |
 		flawBehind.when(rep.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || !known || lag > rpo+syncHysteresis(rpo))
 	if report == nil {

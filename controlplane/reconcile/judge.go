@@ -25,7 +25,7 @@ type purpose struct {
 // The table of purposes. docs/reference/promotion.md has it in words.
 var (
 	forPlanned = purpose{
-		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawNoStreams |
+		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawNoStreams | flawNoBase |
 			flawUnreachable | flawLacksMember,
 		waits: absent | flawNoData | flawNotReady,
 	}
@@ -123,7 +123,7 @@ func (f flaws) reason() tarnv1.RefusalReason {
 		return cause.HostDown
 	case f&flawNoKey != 0:
 		return cause.NeedsKey
-	case f&(unsound|flawFailed|flawProperties|flawAhead|flawNoStreams|flawStorageHangs) != 0:
+	case f&(unsound|flawFailed|flawProperties|flawAhead|flawNoStreams|flawNoBase|flawStorageHangs) != 0:
 		return cause.Failed
 	case f&(cannotServe|maintenance|flawEndsAddress) != 0:
 		return cause.NoPlace

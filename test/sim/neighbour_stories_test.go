@@ -106,3 +106,38 @@ func TestOwnerGoesOnAfterACancelledPromotionAndPruning(t *testing.T) {
 		30s wait
 	`)
 }
+
+func TestCopyIsRolledBackJustBeforeItsOwnerDies(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable auto
+		0s copy a s2
+		0s calm
+		0s tool-snapshot s1
+		15.3s off s1
+		1s tool-receive s2
+		40s wait
+	`)
+}
+
+func TestPlanIgnoresAnotherToolsSnapshotOfASlowCopy(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s slow-member a/m 2m
+		40s tool-snapshot s2
+		15s off s1
+		20s fail-over s1
+	`)
+}
+
+func TestEvacuationLetsACopyWithoutABaseBeMended(t *testing.T) {
+	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s off s2
+		1m boot s2
+		0s tear s2
+		10s zrepl s1
+		2s evacuate s1
+	`)
+}

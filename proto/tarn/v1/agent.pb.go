@@ -4234,6 +4234,8 @@ type ReplicaReport struct {
 	CheckedOpId string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
 	// With Assignment.one_instant: the head and the lag are those of the newest round that the members on this pool share.
 	AtInstant bool `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
+	// Another program has destroyed the copy's newest state since its last measured lag, so that lag no longer holds.
+	LostHead bool `protobuf:"varint,780,opt,name=lost_head,json=lostHead,proto3" json:"lost_head,omitempty"`
 	// Digests of the members and names that the owner's tree had in that round, and in this replica's newest; 0 if unknown.
 	InstantShape uint32            `protobuf:"varint,630,opt,name=instant_shape,json=instantShape,proto3" json:"instant_shape,omitempty"`
 	NewestShape  uint32            `protobuf:"varint,631,opt,name=newest_shape,json=newestShape,proto3" json:"newest_shape,omitempty"`
@@ -4617,6 +4619,13 @@ func (x *ReplicaReport) GetCheckedOpId() string {
 func (x *ReplicaReport) GetAtInstant() bool {
 	if x != nil {
 		return x.AtInstant
+	}
+	return false
+}
+
+func (x *ReplicaReport) GetLostHead() bool {
+	if x != nil {
+		return x.LostHead
 	}
 	return false
 }
@@ -7038,7 +7047,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xa2\x12\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xc0\x12\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -7097,7 +7106,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
 	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\x12\x1e\n" +
 	"\n" +
-	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12$\n" +
+	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12\x1c\n" +
+	"\tlost_head\x18\x8c\x06 \x01(\bR\blostHead\x12$\n" +
 	"\rinstant_shape\x18\xf6\x04 \x01(\rR\finstantShape\x12\"\n" +
 	"\fnewest_shape\x18\xf7\x04 \x01(\rR\vnewestShape\x12;\n" +
 	"\n" +
