@@ -87,6 +87,7 @@ var methods = map[Method]kinds{
 	"ListShareExportLocations":  {it, it, it, it, it},
 
 	"CreateReplica":              {it, all, whole("replica create GROUP"), it, it},
+	"CheckReplica":               {it, all, whole("replica create GROUP"), it, it},
 	"CreateReplica from_dataset": {it, all, whole("replica create GROUP"), noManage, it},
 	"PreviewReplicaEncryption":   {it, it, it, it, it},
 	"ManageReplicaPreview":       {it, it, whole("replica create GROUP"), noManage, it},

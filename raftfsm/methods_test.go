@@ -51,7 +51,7 @@ func TestEveryMethodSaysWhatItDoesWithEachKindOfShare(t *testing.T) {
 
 // manualRows has the methods behind each row of the manual's table of the kinds of shares.
 var manualRows = map[string][]Method{
-	"add a replica":                              {"CreateReplica"},
+	"add a replica":                              {"CreateReplica", "CheckReplica"},
 	"continue from another tool's copy":          {"CreateReplica from_dataset", "ManageReplicaPreview"},
 	"promote a copy":                             {"PromoteReplica", "CheckPromotion", "PreviewPromotion"},
 	"allow NFS clients":                          {"AllowAccess"},

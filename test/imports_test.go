@@ -14,7 +14,7 @@ import (
 // covers the packages below it unless they have their own.
 var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
-	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/notify", "controlplane/problem", "controlplane/schedule", "controlplane/workflow",
+	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/notify", "controlplane/problem", "controlplane/refs", "controlplane/schedule", "controlplane/workflow",
 		"controlplane/recovery", "controlplane/web", "agent", "agent/conf", "agent/deadman", "agent/helper", "agent/hostparts", "agent/rootcmd",
 		"agent/lease", "agent/naming", "agent/properties", "agent/offsite", "agent/stream", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":                 {},
@@ -31,11 +31,12 @@ var arrows = map[string][]string{
 	"controlplane/recovery": {"controlplane/assignment", "controlplane/gate", "controlplane/observe", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api/apitest": {"controlplane/api", "controlplane/audit", "controlplane/client", "controlplane/consensus", "controlplane/gate", "controlplane/identity", "controlplane/observe",
 		"controlplane/policy", "controlplane/reconcile", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
-	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"},                         // a client of the services: it has no way to the state
-	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"},                         // a client of the services: it has no way to the state
-	"controlplane/workflow":   {"controlplane/client", "proto/tarn/v1"},                         // a client of the services: it has no way to the state
-	"controlplane/web":        {"controlplane/client", "controlplane/problem", "proto/tarn/v1"}, // a client of the services: it has no way to the state
-	"controlplane/keystone":   {},                                                               // it asks another service, and knows nothing of this one
+	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"}, // a client of the services: it has no way to the state
+	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
+	"controlplane/workflow":   {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
+	"controlplane/refs":       {"controlplane/client", "proto/tarn/v1"},
+	"controlplane/web":        {"controlplane/client", "controlplane/problem", "controlplane/refs", "proto/tarn/v1"}, // a client of the services: it has no way to the state
+	"controlplane/keystone":   {},                                                                                    // it asks another service, and knows nothing of this one
 	"controlplane/policy":     {},
 	"controlplane/problem":    {"controlplane/assignment", "controlplane/gate", "controlplane/observe", "controlplane/policy", "controlplane/reconcile", "controlplane/schedule", "raftfsm", "proto/tarn/v1"},
 	"controlplane/audit":      {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},

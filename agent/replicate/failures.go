@@ -87,7 +87,7 @@ func codes() []coded {
 		{zfs.ErrStreamRefused, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "look at the source host"},
 		{zfs.ErrStreamFlags, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "`tarn replica mend SHARE/HOST` sends the copy anew, and keeps its states"},
 		{zfs.ErrBusy, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "close what is open on it"},
-		{home.ErrWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show` lists their problems"},
+		{home.ErrWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show NAME` lists their problems"},
 		{zfs.ErrHeld, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nobody holds it"},
 		{zfs.ErrHasClones, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when there is no such clone"},
 		{zfs.ErrHasSnapshots, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nothing is below it"},

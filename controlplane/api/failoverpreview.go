@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/controlplane/observe"
 	"tarn/controlplane/reconcile"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -17,16 +18,20 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 	if err != nil {
 		return nil, err
 	}
-	out, heard := &tarnv1.PreviewFailoverResponse{Zone: req.GetZone()}, s.lazyReports()()
+	return s.previewFailover(v, s.lazyReports()(), req)
+}
+
+func (c *core) previewFailover(v *raftfsm.View, heard *observe.Snapshot, req *tarnv1.PreviewFailoverRequest) (*tarnv1.PreviewFailoverResponse, error) {
+	out := &tarnv1.PreviewFailoverResponse{Zone: req.GetZone()}
 	sc, err := scopeOf(v, req.GetId(), req.GetZone())
 	if err != nil {
 		return nil, err
 	}
 	var lost reconcile.LostHost
 	if sc.zone != "" {
-		lost = reconcile.ForeseeZone(s.Policy, v, heard, sc.zone, sc.hosts)
+		lost = reconcile.ForeseeZone(c.Policy, v, heard, sc.zone, sc.hosts)
 	} else {
-		lost, out.HostId, out.HostName = reconcile.ForeseeHost(s.Policy, v, heard, sc.hosts[0].GetId()), sc.hosts[0].GetId(), sc.hosts[0].GetName()
+		lost, out.HostId, out.HostName = reconcile.ForeseeHost(c.Policy, v, heard, sc.hosts[0].GetId()), sc.hosts[0].GetId(), sc.hosts[0].GetName()
 	}
 	out.Silent, out.SilentFor, out.LostPools = lost.Silent, durationpb.New(lost.SilentFor), lost.Pools
 	out.TakeoverIn, out.MissingProof = durationpb.New(lost.TakeoverIn), lost.Missing
@@ -34,7 +39,7 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 		out.UnheardFor = durationpb.New(lost.Unheard)
 	}
 	for _, h := range sc.hosts {
-		if sign := s.silentHostsSign(h.GetId()); sign != nil {
+		if sign := c.silentHostsSign(h.GetId()); sign != nil {
 			out.SignsOfLife = append(out.SignsOfLife, sign)
 		}
 	}

@@ -43,8 +43,8 @@ func hostByRef(v *raftfsm.View, ref string) (*tarnv1.Host, error) {
 
 // lazyReports returns a function that takes a snapshot of all hosts' reports on its first call. The
 // snapshot is as large as the cluster, so one is shared by all hosts of a response.
-func (s *hosts) lazyReports() func() *observe.Snapshot {
-	return sync.OnceValue(func() *observe.Snapshot { return s.Soft.Snapshot(time.Now(), s.Leases) })
+func (c *core) lazyReports() func() *observe.Snapshot {
+	return sync.OnceValue(func() *observe.Snapshot { return c.Soft.Snapshot(time.Now(), c.Leases) })
 }
 
 // expand returns a copy of a stored host, completed with the leader's observations and each pool's

@@ -37,7 +37,7 @@ func TestNoIdentifierIsEmpty(t *testing.T) {
 func mayBeEmpty() map[string]string {
 	const minted, any, all, own = "the record gets a new one", "whichever it is", "no filter", "the caller's, or of the whole project"
 	return map[string]string{
-		"CreateShareType.id": minted, "CreateShare.id": minted, "ManageShare.id": minted, "CreateReplica.id": minted,
+		"CreateShareType.id": minted, "CreateShare.id": minted, "ManageShare.id": minted, "CreateReplica.id": minted, "CheckReplica.id": minted,
 		"CreateSnapshot.id": minted, "ManageSnapshot.id": minted, "AllowAccess.id": minted, "CreateUser.id": minted,
 		"CreateAddressPool.id": minted, "CreateShareNetwork.id": minted, "UpdateAddressPool.id": "the pool of the name",
 		"CreateLock.id": minted, "CreateLock.access_rule_id": "the share itself", "ListLocks.share_id": all,

@@ -27,29 +27,35 @@ func (s *replicas) MendReplica(ctx context.Context, req *tarnv1.MendReplicaReque
 	if err != nil {
 		return nil, err
 	}
+	plan, order, err := s.planMend(v, r)
+	if err == nil && !req.GetDryRun() {
+		_, err = s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_ResyncReplica{ResyncReplica: order}})
+	}
+	return plan, err
+}
+
+func (s *replicas) planMend(v *raftfsm.View, r *tarnv1.Replica) (*tarnv1.MendReplicaResponse, *raftv1.ResyncReplica, error) {
 	damaged, err := s.damagedParts(v, r)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	out, order := &tarnv1.MendReplicaResponse{}, &raftv1.ResyncReplica{Id: r.GetId(), DamagedGuids: map[string]uint64{}}
+	plan, order := &tarnv1.MendReplicaResponse{}, &raftv1.ResyncReplica{Id: r.GetId(), DamagedGuids: map[string]uint64{}}
 	for _, part := range damaged {
 		share, _ := v.Share(part.GetShareId())
 		if order.DamagedGuids[part.GetId()], err = s.datasetToMend(v, share, part); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		out.Names = append(out.Names, cmp.Or(share.GetName(), share.GetId()))
+		plan.Names = append(plan.Names, cmp.Or(share.GetName(), share.GetId()))
 	}
 	pool, _ := s.Soft.Pool(r.GetHostId(), r.GetPool())
 	own, others := reserved.Split(pool.GetReservations(), r.GetDataset())
-	if out.NeededBytes, out.FreeBytes = s.sourceBytes(v, damaged), int64(pool.GetFreeCapacityGib()*(1<<30))+own; out.GetNeededBytes() > out.GetFreeBytes() {
+	plan.NeededBytes, plan.FreeBytes = s.sourceBytes(v, damaged), int64(pool.GetFreeCapacityGib()*(1<<30))+own
+	if plan.GetNeededBytes() > plan.GetFreeBytes() {
 		host, _ := v.Host(r.GetHostId())
-		return nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the present one, and its pool has %s free: %s, or make a copy elsewhere with `tarn replica create %s --to HOST`",
-			display.Bytes(out.GetNeededBytes()), display.Bytes(out.GetFreeBytes()), cmp.Or(reserved.Advice(others, host.GetName()), "add space"), r.GetShareId())
+		return nil, nil, gate.Refused(cause.NoPlace, "", "a new copy needs up to %s beside the present one, and its pool has %s free: %s, or make a copy elsewhere with `tarn replica create %s --to HOST`",
+			display.Bytes(plan.GetNeededBytes()), display.Bytes(plan.GetFreeBytes()), cmp.Or(reserved.Advice(others, host.GetName()), "add space"), r.GetShareId())
 	}
-	if !req.GetDryRun() {
-		_, err = s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_ResyncReplica{ResyncReplica: order}})
-	}
-	return out, err
+	return plan, order, nil
 }
 
 // damagedParts returns those of a copy and of its members' copies that ZFS names as damaged, or that refuse all

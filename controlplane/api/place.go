@@ -148,12 +148,16 @@ func setPlacement(cmd *raftv1.Command, p schedule.Placement) error {
 	return nil
 }
 
-// fits reports whether a request could be placed, without reserving any space.
-func (p *placer) fits(req *schedule.Request) bool {
+// try is place, but reserves no space.
+func (p *placer) try(req *schedule.Request) (schedule.Placement, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.refresh(inventoryAge)
-	_, err := schedule.Place(req, p.inv)
-	_, none := errors.AsType[*schedule.Failure](err)
-	return err == nil && !none
+	return schedule.Place(req, p.inv)
+}
+
+// fits reports whether a request could be placed.
+func (p *placer) fits(req *schedule.Request) bool {
+	_, err := p.try(req)
+	return err == nil
 }

@@ -120,6 +120,9 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		{"share", "CreateReplica"}: func(id string) error {
 			return second(c.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{ShareId: id}))
 		},
+		{"share", "CheckReplica"}: func(id string) error {
+			return second(c.Replicas.CheckReplica(ctx, &tarnv1.CreateReplicaRequest{ShareId: id}))
+		},
 		{"share", "PreviewReplicaEncryption"}: func(id string) error {
 			return second(c.Replicas.PreviewReplicaEncryption(ctx, &tarnv1.CreateReplicaRequest{ShareId: id}))
 		},

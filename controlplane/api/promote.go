@@ -37,35 +37,39 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 
 // CheckPromotion implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) CheckPromotion(ctx context.Context, req *tarnv1.PromoteReplicaRequest) (*tarnv1.Empty, error) {
-	who := gate.From(ctx)
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE) // only the leader has the hosts' reports
 	if err != nil {
 		return nil, err
 	}
+	return &tarnv1.Empty{}, s.tryPromotion(v, gate.From(ctx), req)
+}
+
+// tryPromotion returns the refusal that a request would get.
+func (s *replicas) tryPromotion(v *raftfsm.View, who gate.Caller, req *tarnv1.PromoteReplicaRequest) error {
 	req.OpId = cmp.Or(pendingOpID(v, who, req), idOr(req.GetOpId()))
 	cmd, err := s.decidePromotion(v, who, req)
 	if _, done := errors.AsType[*alreadyDone](err); done {
-		return &tarnv1.Empty{}, nil
+		return nil
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 	target, _ := v.Replica(req.GetId())
 	share, _ := v.Share(target.GetShareId())
 	if refusal := v.CheckMethod("CheckPromotion", "id", share); refusal != nil {
-		return nil, refusal
+		return refusal
 	}
 	op, running := promotion.Running(share.GetFencing())
 	if op == req.GetOpId() && running == target.GetId() { // a repetition begins nothing
-		return &tarnv1.Empty{}, nil
+		return nil
 	}
 	if op != req.GetOpId() && share.GetFencing().GetOpId() == req.GetOpId() {
-		return nil, gate.Refused(cause.Ended, "op_id", "promotion %s has ended without this replica; begin a new one", req.GetOpId())
+		return gate.Refused(cause.Ended, "op_id", "promotion %s has ended without this replica; begin a new one", req.GetOpId())
 	}
 	if refusal := v.CheckPromotion(share, target, cmd.GetPromoteReplica()); refusal != nil {
-		return nil, refusal
+		return refusal
 	}
-	return &tarnv1.Empty{}, nil
+	return nil
 }
 
 // decidePromotion returns the command for a request, or an alreadyDone if the replica takes writes already.

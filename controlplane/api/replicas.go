@@ -35,6 +35,37 @@ func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaR
 	return s.respond(gate.From(ctx), made, err)
 }
 
+// CheckReplica implements tarnv1connect.ReplicaServiceHandler.
+func (s *replicas) CheckReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest) (*tarnv1.Empty, error) {
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE) // only the leader knows the free space
+	if err != nil {
+		return nil, err
+	}
+	who := gate.From(ctx)
+	err = s.checkReplica(v, who, req)
+	if _, unplaced := errors.AsType[*schedule.Failure](err); err == nil || unplaced && s.continuesOffer(ctx, req) {
+		err = s.checkOffsiteBackup(ctx, v, req)
+	}
+	return &tarnv1.Empty{}, redactPlacementError(who, err)
+}
+
+// checkReplica returns the refusal that a new replica would get from the plan, the state machine or the scheduler.
+func (c *core) checkReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequest) error {
+	cmd, wanted, err := planReplica(v, who, req)
+	if err != nil {
+		return err
+	}
+	share, _ := v.Share(req.GetShareId())
+	if refusal := cmp.Or(v.CheckMethod("CreateReplica", "share_id", share), v.CheckNewReplica(share, cmd.GetCreateReplica().GetReplica())); refusal != nil {
+		return refusal
+	}
+	chosen, err := c.placer.try(wanted)
+	if err == nil && cmd.GetCreateReplica().GetCompanion() != nil {
+		_, err = c.placer.try(wanted.Beside(chosen))
+	}
+	return err
+}
+
 // createReplica places a replica, and proposes it. hasData means that its pool needs no room for it.
 func (s *replicas) createReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest, hasData bool) (*tarnv1.Replica, error) {
 	who := gate.From(ctx)

@@ -36,6 +36,7 @@ func (c *core) statusInput(v *raftfsm.View, who gate.Caller) (problem.Input, *ta
 	leader, addr, term := c.Cluster.Leader()
 	out := &tarnv1.ClusterStatus{ClusterId: c.ClusterID, LeaderId: leader, LeaderAddress: addr, Term: term, AppliedIndex: v.Index(), AnsweredBy: c.NodeID, Version: c.Version}
 	in := problem.Input{View: v, Who: who, Leads: c.checkLeading() == nil, Soft: c.Soft, Leases: c.Leases, Policy: c.Policy, Serving: c.serving(v, who)}
+	in.Actions = c.adviser(v)
 	if who.Grant != gate.Operator {
 		return in, out
 	}
@@ -71,7 +72,7 @@ func AllProblems(cfg Config, v *raftfsm.View) []*tarnv1.Problem {
 }
 
 func operatorsSurvey(cfg Config, v *raftfsm.View, times reuse) *survey {
-	found, _ := (&core{Config: cfg}).survey(context.Background(), v, gate.Caller{Grant: gate.Operator}, times) // that context never ends
+	found, _ := (&core{Config: cfg}).survey(context.Background(), v, anOperator, times) // that context never ends
 	return found
 }
 

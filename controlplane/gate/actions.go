@@ -206,6 +206,7 @@ func shareRows() []row {
 		{projectAction("share_replica:list", byAll), tarnv1connect.ReplicaServiceListReplicasProcedure, 0},
 		{projectAction("share_replica:list_export_locations", byAll), tarnv1connect.ReplicaServiceListReplicaExportLocationsProcedure, 0},
 		{projectAction("share_replica:create", byMembers), tarnv1connect.ReplicaServiceCreateReplicaProcedure, 0},
+		{projectAction("share_replica:create", byMembers), tarnv1connect.ReplicaServiceCheckReplicaProcedure, 0},
 		{projectAction("share_replica:create", byMembers), tarnv1connect.ReplicaServicePreviewReplicaEncryptionProcedure, 0},
 		{projectAction("share_replica:delete", byMembers), tarnv1connect.ReplicaServiceDeleteReplicaProcedure, 0},
 		{projectAction("share_replica:promote", byMembers), tarnv1connect.ReplicaServicePromoteReplicaProcedure, 0},

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -162,7 +163,8 @@ func bodyOf(m *tarnv1.Notification) string {
 	}
 	describe := func(prefix string, p *tarnv1.Problem) {
 		severity := strings.ToLower(strings.TrimPrefix(p.GetSeverity().String(), "SEVERITY_"))
-		fmt.Fprintf(&b, "%s%s: %s\n  next: %s\n  help: tarn runbook %s\n\n", prefix, severity, p.GetText(), p.GetCommand(), kindName(p))
+		next, _ := display.Command(p)
+		fmt.Fprintf(&b, "%s%s: %s\n  next: %s\n  help: tarn runbook %s\n\n", prefix, severity, p.GetText(), next, kindName(p))
 	}
 	for _, p := range m.GetBegan() {
 		describe("", p)

@@ -8,7 +8,6 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/reconcile"
-	"tarn/controlplane/schedule"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	"tarn/internal/hostpool"
@@ -50,7 +49,7 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 		return
 	}
 	if !t.checkPromise(s, replicas) && !complete {
-		t.addNoCopy(s, owner, replicas, copies)
+		t.addNoCopy(s, owner, copies)
 	}
 	if complete {
 		t.checkBestCopy(s, copies)
@@ -69,32 +68,16 @@ func (t *tally) hasOtherServer(r *tarnv1.Replica) bool {
 	return false
 }
 
-const noPlaceRunbook = "tarn runbook share-without-a-copy"
-
-// hasPlaceForCopy reports whether any host but that of r takes new replicas.
-func (t *tally) hasPlaceForCopy(r *tarnv1.Replica) bool {
-	for h := range t.View.Hosts() {
-		enabled := h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && !h.GetEvacuated()
-		another := h.GetId() != r.GetHostId() && !h.GetOffsite()
-		if enabled && another && slices.ContainsFunc(h.GetPools(), schedule.Usable) {
-			return true
-		}
-	}
-	return false
-}
-
-func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, replicas, copies []*tarnv1.Replica) {
-	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s), command: "tarn replica create " + s.GetId() + " --wait"}
+func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, copies []*tarnv1.Replica) {
+	f, advice := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, about: aboutShare(s)}, ""
 	switch {
-	case len(copies) == 0 && !raftfsm.Mirrored(s) && !slices.ContainsFunc(replicas, raftfsm.CanBeCopied):
-		f.command = "tarn share show " + s.GetId()
-		t.addProblem(f, "%s has no copy, and can get one only when it is available. See `tarn share show %s`.", t.shareText(s), t.shareRef(s))
 	case len(copies) == 0 && raftfsm.Mirrored(s):
-		t.addProblem(f, "%s is unprotected: it has a single replica. Run `tarn replica create %s --wait` to make two more.", t.shareText(s), t.shareRef(s))
+		advice, f.command = t.remedyOfNoCopy(s, owner)
+		t.addProblem(f, "%s is unprotected: it has a single replica, and needs two more. %s.", t.shareText(s), advice)
 	case len(copies) == 0 && raftfsm.IsMember(s):
 		f.command = "tarn group show " + s.GetGroupId()
 		t.addProblem(f, "%s has no copy: it gets one beside each copy of its group. Run `%s` to see them.", t.shareText(s), f.command)
-	case s.GetWantedCopy() != nil && t.Who.IsOperator():
+	case s.GetWantedCopy() != nil && t.Who.IsOperator() && (len(copies) > 0 || raftfsm.CanBeCopied(owner)):
 		host := hostpool.Host(owner.GetHost())
 		f.command = fmt.Sprintf("tarn replicate %s --from %s --to %s", display.ShellWord(cmp.Or(owner.GetContainer(), owner.GetDataset(), owner.GetManagedFrom())),
 			display.ShellWord(host), display.ShellWord(s.GetWantedCopy().GetToHost()))
@@ -105,11 +88,9 @@ func (t *tally) addNoCopy(s *tarnv1.Share, owner *tarnv1.Replica, replicas, copi
 			f.command += " --backup"
 		}
 		t.addProblem(f, "%s has no copy: `tarn replicate` has not finished. Run `%s` to go on.", t.shareText(s), f.command)
-	case len(copies) == 0 && !t.hasPlaceForCopy(owner):
-		f.command = noPlaceRunbook
-		t.addProblem(f, "%s has no copy, and no other host can get one. Add or enable a host, or bring its pool back: see `%s`.", t.shareText(s), f.command)
 	case len(copies) == 0:
-		t.addProblem(f, "%s has no copy: no other host can take it over. Run `tarn replica create %s --wait` to make one.", t.shareText(s), t.shareRef(s))
+		advice, f.command = t.remedyOfNoCopy(s, owner)
+		t.addProblem(f, "%s has no copy: no other host can take it over. %s.", t.shareText(s), advice)
 	case raftfsm.Mirrored(s):
 		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica list --share "+s.GetId()
 		t.addProblem(f, "%s is unprotected: its new replicas are not filled yet. Run `tarn replica list --share %s` to see them.", t.shareText(s), t.shareRef(s))
@@ -130,17 +111,17 @@ func (t *tally) checkLongWithoutCopy(s *tarnv1.Share, owner *tarnv1.Replica, cop
 	if !t.Leads || t.now.Sub(since.AsTime()) < longestWithoutCopy || slices.ContainsFunc(copies, filling) || len(copies) == 0 && t.waitsForGroup(s) {
 		return
 	}
-	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since, command: "tarn replica create " + s.GetId() + " --wait"}
-	advice := fmt.Sprintf("Run `tarn replica create %s --wait`, or `tarn share set %[1]s --spec tarn:replicas=1` if it needs none", t.shareRef(s))
-	if !t.hasPlaceForCopy(owner) {
-		f.command, advice = noPlaceRunbook, "No other host can get one: see `"+noPlaceRunbook+"`"
-	}
-	if raftfsm.IsMember(s) {
+	f, advice := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNPROTECTED, about: aboutShare(s), since: since}, ""
+	switch {
+	case len(copies) > 0:
+		f.command = "tarn replica show " + copies[0].GetId()
+		advice = "Run `" + f.command + "` to see why the first transfer has stopped"
+	case raftfsm.IsMember(s):
 		f.command = "tarn group show " + s.GetGroupId()
 		advice = "Run `" + f.command + "` to see why"
-	}
-	if len(copies) > 0 {
-		f.command, advice = "tarn replica show "+copies[0].GetId(), "Run `tarn replica show "+t.replicaRef(s, copies[0])+"` to see why the first transfer has stopped"
+	default:
+		advice, f.command = t.remedyOfNoCopy(s, owner)
+		advice += ". If it needs none, run `tarn share set " + s.GetId() + " --spec tarn:replicas=1`"
 	}
 	t.addProblem(f, "%s is unprotected: it has had no complete copy for %s. %s.", t.shareText(s), display.ShortDuration(t.now.Sub(since.AsTime())), advice)
 }

@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"fmt"
 	"iter"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/controlplane/policy"
 	"tarn/controlplane/reconcile"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -26,6 +28,7 @@ type Input struct {
 	Policy reconcile.Policy
 	// Serving computes whether a share is served.
 	Serving func(*tarnv1.Share) *tarnv1.Serving
+	Actions Actions
 
 	// The remaining fields are needed only for operators.
 	Rules *policy.Policy
@@ -61,8 +64,8 @@ func Find(in Input, status *tarnv1.ClusterStatus) Findings {
 
 func newTally(in Input, out *tarnv1.ClusterStatus) *tally {
 	t := &tally{Input: in, out: out, now: time.Now(), unserved: unserved{}, told: map[groupProblem]bool{}, routine: map[hostPool]int64{}}
-	t.explained = map[tarnv1.ProblemKind]int{}
-	t.names = sync.OnceValue(t.shareNames)
+	t.explained, t.failovers = map[tarnv1.ProblemKind]int{}, map[string]Failover{}
+	t.names, t.snapshots = sync.OnceValue(t.shareNames), sync.OnceValue(t.snapshotNames)
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return in.Soft.Snapshot(t.now, in.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share, []*tarnv1.Replica) reconcile.Shortfall {
 		return reconcile.Shortfalls(in.View, t.heard())
@@ -103,9 +106,11 @@ type tally struct {
 	heard     func() *observe.Snapshot
 	shortfall func() func(*tarnv1.Share, []*tarnv1.Replica) reconcile.Shortfall
 	names     func() map[string]int
+	snapshots func() map[string]int
 	problems  List
 	unserved  unserved
 	explained map[tarnv1.ProblemKind]int // see Findings
+	failovers map[string]Failover        // by host
 	// zones has the hosts of each zone, and lost the zones that are down. Only operators get them.
 	zones map[string][]*tarnv1.Host
 	lost  map[string]*lostZone
@@ -169,7 +174,8 @@ func (t *tally) addProblem(f finding, format string, args ...any) {
 	if t.explained != nil && t.followsFromHost(f) {
 		t.explained[f.kind]++
 	}
-	t.problems.Add(&tarnv1.Problem{Kind: f.kind, Resource: f.about, Since: f.since, Command: f.command, ErrorCode: f.code}, format, args...)
+	text := display.Named(fmt.Sprintf(format, args...), t.ref)
+	t.problems.Add(&tarnv1.Problem{Kind: f.kind, Resource: f.about, Since: f.since, Command: f.command, ErrorCode: f.code}, "%s", text)
 }
 
 func (t *tally) aboutCluster() *tarnv1.ProblemResource {

@@ -57,29 +57,9 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 	}
 	seen, heard := t.Soft.Host(h.GetId())
 	if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
-		if h.GetOffsite() { // only a missed RPO makes its absence a problem
-			return
+		if !h.GetOffsite() { // only a missed RPO makes its absence a problem
+			t.addHostDown(h)
 		}
-		t.out.HostsDown++
-		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, about: about, since: h.GetUpdatedAt(), command: "tarn host failover " + name + " --dry-run"}
-		if heard {
-			f.since = timestampOrNil(seen.At)
-		}
-		alone := ""
-		if zone := h.GetAvailabilityZone(); len(t.zones[zone]) == 1 && zone != name {
-			alone = " Zone " + zone + " has no other host."
-		}
-		if why, command := t.whyLockedOut(h); why != "" {
-			f.command = command
-			t.addProblem(f, "host %s is down: %s.%s", name, why, alone)
-			return
-		}
-		if sign := t.signOfLife(h); sign != nil {
-			f.command = "tarn doctor"
-			t.addProblem(f, "host %s is down: its agent has stopped reporting.%s %s.", name, alone, display.SignOfLife(sign))
-			return
-		}
-		t.addProblem(f, "host %s is down: its agent has stopped reporting.%s Start the agent. If the host is lost for good, run `tarn host replace %[1]s --to HOST` or `tarn host drain %[1]s`.", name, alone)
 		return
 	}
 	t.out.HostsUp++
@@ -93,6 +73,31 @@ func (t *tally) checkHost(h *tarnv1.Host) {
 			t.checkPool(h, p, seen)
 		}
 	}
+}
+
+func (t *tally) addHostDown(h *tarnv1.Host) {
+	t.out.HostsDown++
+	f, name, alone := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, about: aboutHost(h), since: h.GetUpdatedAt()}, h.GetName(), ""
+	if t.followsFromZone(f) { // this spares a large fleet the dry run for each host
+		return
+	}
+	if seen, heard := t.Soft.Host(h.GetId()); heard {
+		f.since = timestampOrNil(seen.At)
+	}
+	if zone := h.GetAvailabilityZone(); len(t.zones[zone]) == 1 && zone != name {
+		alone = " Zone " + zone + " has no other host."
+	}
+	var advice string
+	if advice, f.command = t.whyLockedOut(h); advice != "" {
+		t.addProblem(f, "host %s is down: %s.%s", name, advice, alone)
+		return
+	}
+	if sign := t.signOfLife(h); sign != nil {
+		advice, f.command = display.SignOfLife(sign), "tarn doctor"
+	} else {
+		advice, f.command = t.remedyOfDownHost(h)
+	}
+	t.addProblem(f, "host %s is down: its agent has stopped reporting.%s %s.", name, alone, advice)
 }
 
 // signOfLife returns the evidence that one of these hosts is silent but not off, or nil. Only operators get it.

@@ -63,8 +63,12 @@ func (t *tally) checkScrub(h *tarnv1.Host, i *tarnv1.PoolIntegrity) {
 func (t *tally) addDamage(f finding, s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaError) {
 	f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_DATA_DAMAGED, "tarn runbook damaged data"
 	advice := "Get the files back from a copy; see `" + f.command + "`"
-	if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
-		f.command = "tarn replica mend " + t.View.Promotable(r)
+	switch top, _ := t.View.Replica(t.View.Promotable(r)); {
+	case r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
+	case t.Actions.Mend(top) != nil:
+		advice = "It cannot be sent anew now; see `" + f.command + "`"
+	default:
+		f.command = "tarn replica mend " + top.GetId()
 		advice = "Run `" + f.command + "`, which keeps its history"
 	}
 	t.addProblem(f, "%s is damaged: %s. %s.", t.replicaText(s, r), ended(e.GetMessage()), advice)

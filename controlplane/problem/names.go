@@ -2,18 +2,14 @@ package problem
 
 import (
 	"cmp"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"tarn/controlplane/gate"
-	"tarn/internal/hostpool"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// pastable matches the names that a shell passes on unchanged, and that no command takes for a flag.
-var pastable = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
 
 // shareNames counts the shares of each name in the caller's project, where commands look names up.
 func (t *tally) shareNames() map[string]int {
@@ -28,31 +24,47 @@ func (t *tally) shareNames() map[string]int {
 // paste, or else its id.
 func (t *tally) shareRef(s *tarnv1.Share) string {
 	name := s.GetName()
-	if s.GetProjectId() == cmp.Or(t.Who.Project, gate.DefaultProject) && !s.GetIsSoftDeleted() && pastable.MatchString(name) && !gate.IsUUID(name) && t.names()[name] == 1 {
+	if s.GetProjectId() == cmp.Or(t.Who.Project, gate.DefaultProject) && !s.GetIsSoftDeleted() && display.Pastable(name) && t.names()[name] == 1 {
 		return name
 	}
 	return s.GetId()
 }
 
-// replicaRef is shareRef for a replica: SHARE/HOST for operators, SHARE/ZONE for others, or else its id.
+// replicaRef is shareRef for a replica.
 func (t *tally) replicaRef(s *tarnv1.Share, r *tarnv1.Replica) string {
-	hostOf := func(r *tarnv1.Replica) string {
-		host := hostpool.Host(r.GetHost())
-		return host
+	return display.ReplicaRef(t.shareRef(s), r, t.View.ReplicasOfShare(s.GetId()), t.Who.IsOperator())
+}
+
+// snapshotRef is shareRef for a snapshot.
+func (t *tally) snapshotRef(s *tarnv1.Snapshot) string {
+	if s.GetProjectId() == cmp.Or(t.Who.Project, gate.DefaultProject) && display.Pastable(s.GetName()) && t.snapshots()[s.GetName()] == 1 {
+		return s.GetName()
 	}
-	place := r.GetAvailabilityZone()
-	if t.Who.IsOperator() {
-		place = hostOf(r)
+	return s.GetId()
+}
+
+// snapshotNames is shareNames for snapshots.
+func (t *tally) snapshotNames() map[string]int {
+	names := map[string]int{}
+	for s := range t.View.SnapshotsOfProject(cmp.Or(t.Who.Project, gate.DefaultProject)) {
+		names[s.GetName()]++
 	}
-	if t.shareRef(s) == s.GetId() || !pastable.MatchString(place) || place == "active" {
-		return r.GetId()
+	return names
+}
+
+// ref returns the name by which commands find the share, replica or snapshot with an id, or else the id.
+func (t *tally) ref(id string) string {
+	if r, ok := t.View.Replica(id); ok {
+		s, _ := t.View.Share(r.GetShareId())
+		return t.replicaRef(s, r)
 	}
-	for _, other := range t.View.ReplicasOfShare(s.GetId()) {
-		if other.GetId() != r.GetId() && (hostOf(other) == place || other.GetAvailabilityZone() == place) {
-			return r.GetId()
-		}
+	if s, ok := t.View.Share(id); ok {
+		return t.shareRef(s)
 	}
-	return s.GetName() + "/" + place
+	if s, ok := t.View.Snapshot(id); ok {
+		return t.snapshotRef(s)
+	}
+	return id
 }
 
 // shareText names a share in a sentence.

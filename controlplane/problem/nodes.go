@@ -21,7 +21,8 @@ func (t *tally) checkNodes() {
 		if n.GetLastContact() != nil {
 			f.since = timestampOrNil(t.now.Add(-n.GetLastContact().AsDuration()))
 		}
-		t.addProblem(f, "control-plane node %s does not answer: the leader cannot reach it at %s. Start it, or run `%s` and add another.", n.GetId(), n.GetAddress(), f.command)
+		t.addProblem(f, "the control-plane node at %s does not answer the leader. Start it, or run `tarn operator raft remove %s` and add another.",
+			n.GetAddress(), display.ShellWord(n.GetAddress()))
 	}
 }
 

@@ -82,9 +82,13 @@ func (t *tally) addHostWithoutLeader(s *tarnv1.Share) {
 		return
 	}
 	t.withoutLeader = append(t.withoutLeader, host)
+	advice := "Repair its network"
+	if f := t.failover(host); f.helps() {
+		advice += ". If its clients are cut off too, " + f.clause(f.command("host", host.GetName()))
+	}
 	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_WITHOUT_LEADER, about: aboutHost(host), command: "tarn runbook TarnHostWithoutLeader"},
-		"host %s does not reach the leader, but serves shares with the pledges of their copies. They do not fail over by themselves, and changes wait. "+
-			"Repair its network. If its clients are cut off too, run `tarn host failover %[1]s`.", host.GetName())
+		"host %s does not reach the leader, but serves shares with the pledges of their copies. They do not fail over by themselves, and changes wait. %s.",
+		host.GetName(), advice)
 }
 
 func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Serving) {
@@ -121,13 +125,7 @@ func (t *tally) checkOutages() {
 		return cmp.Or(cmp.Compare(b.shares, a.shares), cmp.Compare(a.host.GetName(), b.host.GetName()))
 	})
 	for _, o := range all {
-		advice, command := o.remedy()
-		if sign := t.signOfLife(o.host); sign != nil && o.why.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST {
-			advice, command = display.SignOfLife(sign), "tarn doctor"
-		}
-		if t.Refused[o.host.GetId()] != nil && o.host.GetState() == tarnv1.HostState_HOST_STATE_DOWN && !t.View.Revoked(o.host.GetId()) { // it is not off
-			advice, command = "Its agent runs, and is refused: `tarn host show "+o.host.GetName()+"` says why", "tarn host show "+o.host.GetName()
-		}
+		advice, command := t.remedy(o)
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(o.first), since: o.why.GetSince(), command: command}
 		subject, host := t.shareText(o.first)+" is", "its host"
 		if o.shares > 1 {
@@ -151,26 +149,6 @@ func (o *outage) cause() string {
 		return "has not answered" + outageDuration(o.why) + ". If it is only cut off, it serves the clients that reach it"
 	}
 	return "has not answered" + outageDuration(o.why)
-}
-
-// remedy returns the advice and the command that end an outage.
-func (o *outage) remedy() (advice, command string) {
-	command = "tarn host failover " + o.host.GetName()
-	switch {
-	case o.host == nil:
-		return "Ask the operator", "tarn share show " + o.first.GetId()
-	case o.why.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
-		if o.local != "" { // a failover of the host takes no local copy
-			command = "tarn promote " + o.local + " --force --reason 'its pool is lost'"
-		}
-		return "Repair or import the pool, or run `" + command + "`. If the pool has another name now, run `tarn setup --reclaim NEW --was OLD` on the host", command
-	case o.host.GetEvacuated():
-		return "Its evacuation was not complete: start it, or see `tarn runbook maintenance`", "tarn runbook maintenance"
-	case raftfsm.MayStand(o.first):
-		command = "tarn takeover --" + o.host.GetName() + "-is-off"
-		return "Start it or its agent, or make sure that it is off and run `" + command + "`", command
-	}
-	return "Start its agent, or run `" + command + "`", command
 }
 
 // outageDuration returns " for DURATION", the time for which a share has not been served, or "" if

@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/policy"
+	"tarn/internal/display"
 	"tarn/internal/nearest"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -71,10 +72,11 @@ func (t *tally) checkTokens() {
 			kind: tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, since: timestampOrNil(end.Add(-warning)), command: "tarn user renew " + u.GetId(),
 			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_USER, Id: u.GetId(), Name: u.GetName(), ProjectId: u.GetProjectId()},
 		}
+		renew := "tarn user renew " + display.ShellWord(u.GetName())
 		if left <= 0 {
-			t.addProblem(f, "the token of user %s ended at %s: programs that use it are refused. Run `%s`, or revoke the user.", u.GetName(), end.Format(time.RFC3339), f.command)
+			t.addProblem(f, "the token of user %s ended at %s: programs that use it are refused. Run `%s`, or revoke the user.", u.GetName(), end.Format(time.RFC3339), renew)
 			continue
 		}
-		t.addProblem(f, "the token of user %s ends at %s: programs that use it will be refused. Run `%s` to make a new one; --overlap keeps the old one meanwhile.", u.GetName(), end.Format(time.RFC3339), f.command)
+		t.addProblem(f, "the token of user %s ends at %s: programs that use it will be refused. Run `%s` to make a new one; --overlap keeps the old one meanwhile.", u.GetName(), end.Format(time.RFC3339), renew)
 	}
 }

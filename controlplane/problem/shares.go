@@ -221,13 +221,14 @@ func (t *tally) checkRulesAndSnapshots(s *tarnv1.Share, r *tarnv1.Replica, repor
 		return reconcile.Sentence(nil)
 	}
 	for _, e := range r.GetRuleErrors() {
+		rule, _ := t.View.AccessRule(e.GetAccessRuleId())
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_RULE_FAILED, about: aboutReplica(s, r), command: "tarn access list " + s.GetId()},
-			"access rule %s is not in force on %s: %s. Check it with `tarn access list %s`.", e.GetAccessRuleId(), t.replicaText(s, r), ended(told(e.GetMessage())), t.shareRef(s))
+			"access rule %s is not in force on %s: %s. Check it with `tarn access list %s`.", cmp.Or(rule.GetAccessTo(), e.GetAccessRuleId()), t.replicaText(s, r), ended(told(e.GetMessage())), t.shareRef(s))
 	}
 	for _, snap := range report.GetSnapshots() {
 		if snap.GetError() != "" {
-			t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, about: aboutReplica(s, r), command: "tarn snapshot show " + snap.GetSnapshotId()},
-				"snapshot %s fails on %s: %s. See `tarn snapshot show %[1]s`.", snap.GetSnapshotId(), t.replicaText(s, r), ended(told(snap.GetError())))
+			f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, about: aboutReplica(s, r), command: "tarn snapshot show " + snap.GetSnapshotId()}
+			t.addProblem(f, "snapshot %s fails on %s: %s. See `%s`.", snap.GetSnapshotId(), t.replicaText(s, r), ended(told(snap.GetError())), f.command)
 		}
 	}
 }

@@ -46,7 +46,11 @@ func (l *layout) awaitCopies(rep *tarnv1.Replica) step {
 	if len(others) >= l.promised() || weak == nil || l.givenUp(rep.GetHostId()) || l.ownFlaws(l.share, rep)&flawNoData != 0 {
 		return step{}
 	}
-	s := l.waits("for replica %s to be in_sync: without it there would be too few copies. `tarn replica delete %[1]s --force` gives it up", weak.GetId())
+	const reason = "for replica %s to be in_sync: without it there would be too few copies"
+	if !l.lost(weak) && weak.GetStatus() != tarnv1.Status_STATUS_ERROR && weak.GetError() == nil { // it is catching up
+		return l.waits(reason, weak.GetId())
+	}
+	s := l.waits(reason+". `tarn replica delete %[1]s --force` gives it up", weak.GetId())
 	s.stuck = l.lost(weak) && !l.writtenOff(weak) || weak.GetStatus() == tarnv1.Status_STATUS_ERROR
 	return s
 }

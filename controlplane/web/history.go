@@ -22,8 +22,10 @@ const (
 // less often, so that a silent host delays nothing else.
 type history struct {
 	ShareID, Error string
-	Reverts        bool
-	Lanes          []lane
+	// Command lists all states.
+	Command string
+	Reverts bool
+	Lanes   []lane
 	// Newest has the newest first, and More counts the older ones.
 	Newest    []*tarnv1.HistoryState
 	More      int
@@ -44,7 +46,7 @@ type tick struct {
 }
 
 func (s *site) serveHistory(v *visit) {
-	h := history{ShareID: v.r.PathValue("id")}
+	h := history{ShareID: v.r.PathValue("id"), Command: v.Named("tarn history " + v.r.PathValue("id"))}
 	ctx, cancel := context.WithTimeout(v.ctx, nodePatience) // a host learns of the question with its next report
 	defer cancel()
 	share, err := ask(ctx, v.api.Shares.GetShare, v.byID())

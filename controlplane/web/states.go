@@ -164,7 +164,7 @@ func (v *visit) replicaRow(s *shareRow, r *tarnv1.Replica) *replicaRow {
 	if row.State = markOf(share.Rate(rated)); v.Stale {
 		row.State = v.mark(neutral, rated.Word())
 	} else {
-		row.Reason = display.Enum(r.GetObserved().GetLagReason())
+		row.Reason = display.Words(display.Enum(r.GetObserved().GetLagReason()))
 	}
 	return row
 }
@@ -243,6 +243,8 @@ func poolRowOf(p *tarnv1.Pool, reported bool) poolRow {
 // problemRow is a problem with the page of its resource.
 type problemRow struct {
 	*tarnv1.Problem
+	// Next is the command, with names.
+	Next string
 	Mark mark
 	// Link is the path of the resource's page below the site's base, or "".
 	Link string
@@ -256,6 +258,7 @@ func (v *visit) problems() (all []problemRow) {
 			continue
 		}
 		out := problemRow{Problem: p, Mark: mark{warning, "warning"}}
+		out.Next, _ = display.Command(p)
 		if p.GetSeverity() == tarnv1.Severity_SEVERITY_CRITICAL {
 			out.Mark = mark{critical, "critical"}
 		}

@@ -40,7 +40,7 @@ func newViews(base string) (*views, error) {
 		"scrub": display.Scrub, "duration": display.Duration, "bytes": display.Bytes,
 		"plural": display.Plural, "place": display.Place, "maker": display.Maker, "epoch": display.Epoch, "fence": display.Fence,
 		"failoverLoss": display.FailoverLoss, "replicaError": display.ReplicaError,
-		"since": since, "prose": prose, "words": words, "percent": percent, "short": shortID,
+		"since": since, "prose": prose, "words": display.Words, "percent": percent, "short": shortID,
 		"utc":  func(t time.Time) string { return display.Stamp(timestamppb.New(t)) },
 		"rate": func(perSecond float64) string { return display.Bytes(int64(perSecond)) + "/s" },
 		"list": func(items ...string) []string { return items },
@@ -102,9 +102,6 @@ func serveStatic(w http.ResponseWriter, r *http.Request) {
 func since(t *timestamppb.Timestamp) string {
 	return max(0, time.Since(t.AsTime())).Round(time.Second).String()
 }
-
-// words turns a name such as host_down into "host down".
-func words(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 // percent returns part in percent of whole, or 0 if whole is unknown.
 func percent(part, whole int64) int {

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -11,6 +12,8 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
+	"tarn/controlplane/refs"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -34,6 +37,7 @@ type visit struct {
 	status *tarnv1.ClusterStatus
 	// previews is set on the page of an action.
 	previews bool
+	namer    *refs.Namer
 
 	// Stale is set if no leader answers. The facts are then those of any node, and no state is known.
 	Stale bool
@@ -118,6 +122,15 @@ func (v *visit) fail(err error) {
 	v.show(statusOf(err), "error", f)
 }
 
+// Named returns a sentence or a command with names for its ids.
+func (v *visit) Named(text string) string {
+	if slices.ContainsFunc(refs.Actions, func(action string) bool { return !v.May(action) }) {
+		return text
+	}
+	v.namer = cmp.Or(v.namer, refs.New(v.api))
+	return v.namer.Sentence(v.ctx, text)
+}
+
 func (v *visit) isRefresh() bool { return v.r.Header.Get("HX-Request") != "" }
 
 // User returns the person who is logged in, or nil if no node answers.
@@ -193,10 +206,15 @@ func leaderless(err error) bool {
 }
 
 func errorText(err error) string {
-	if rpc, ok := errors.AsType[*connect.Error](err); ok {
-		return rpc.Message()
+	rpc, ok := errors.AsType[*connect.Error](err)
+	if !ok {
+		return err.Error()
 	}
-	return err.Error()
+	text := rpc.Message()
+	for _, v := range client.Violations(err) {
+		text = strings.Replace(text, v.GetField()+": "+v.GetRule(), display.Refusal(display.Words(v.GetField()), v.GetRule()), 1)
+	}
+	return text
 }
 
 // statusOf returns the HTTP status for the error of a call.

@@ -75,14 +75,14 @@ func TestActionNeedsOwnOriginAndThePolicyAndIsAudited(t *testing.T) {
 func TestRunningPromotionShowsItsStep(t *testing.T) {
 	s := apitest.New(t)
 	op := s.Operator()
-	share, replica := s.AddPromotableShare(op)
+	_, replica := s.AddPromotableShare(op)
 	s.MarkInSync(replica.GetId())
 	force := &tarnv1.PromoteReplicaRequest{Id: replica.GetId(), Force: true, Consent: &tarnv1.Consent{Reason: "<i>"}}
 	if _, err := op.Replicas.PromoteReplica(t.Context(), force); err != nil {
 		t.Fatal(err)
 	}
 	b := loggedIn(s, token(s, op, "max", "member", "default"))
-	b.get("/ui/replicas/"+replica.GetId()).expect(t, http.StatusOK, "tarn replica cancel-promotion "+share.GetId(), "is running", `<li><span class="mark busy">`, "&lt;i&gt;", "!<i>")
+	b.get("/ui/replicas/"+replica.GetId()).expect(t, http.StatusOK, "tarn replica cancel-promotion docs", "is running", `<li><span class="mark busy">`, "&lt;i&gt;", "!<i>")
 }
 
 func TestDrainChangesNothingBeforeItIsConfirmed(t *testing.T) {

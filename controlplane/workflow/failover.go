@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/google/uuid"
@@ -152,4 +153,20 @@ func promote(ctx context.Context, api *client.Client, c *tarnv1.FailoverConsent,
 		Consent: &tarnv1.Consent{Reason: req.GetReason(), HeadGuid: c.GetHeadGuid(), LostGuids: c.GetLostGuids()},
 	})
 	return err
+}
+
+// AnsweringServer returns the one of two servers that is said to be off although its control-plane node answers, or "".
+// node is the node that was asked.
+func AnsweringServer(node *tarnv1.ControlNode, off []string) string {
+	saidOff := func(server string) bool {
+		return slices.ContainsFunc(off, func(name string) bool { return strings.EqualFold(name, server) })
+	}
+	switch other := node.GetOther(); {
+	case other == nil:
+	case saidOff(node.GetName()):
+		return node.GetName()
+	case saidOff(other.GetName()) && !other.GetSilent():
+		return other.GetName()
+	}
+	return ""
 }

@@ -1,6 +1,7 @@
 package display
 
 import (
+	"cmp"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -28,20 +29,16 @@ func standsStill(t *tarnv1.TransferProgress) bool {
 	return t.GetBytesPerSecond() == 0 && t.GetElapsed().AsDuration() >= 30*time.Second
 }
 
-// LagReason says why a copy is behind, beginning with the word that the metrics have. It is empty for any other replica.
+// LagReason says why a copy is behind. It is empty for any other replica.
 func LagReason(r *tarnv1.Replica) string {
 	o := r.GetObserved()
-	text := Enum(o.GetLagReason())
-	meaning := lagReasons[o.GetLagReason()]
+	text := cmp.Or(lagReasons[o.GetLagReason()], Words(Enum(o.GetLagReason())))
 	switch reason := o.GetLagReason(); {
 	case !standsStill(o.GetTransfer()):
 	case reason == tarnv1.LagReason_LAG_REASON_SLOW_LINE:
-		return text + ": " + stillText
+		return stillText
 	case reason == tarnv1.LagReason_LAG_REASON_FIRST_TRANSFER:
-		return text + ": " + meaning + ", and " + stillText
-	}
-	if meaning != "" {
-		text += ": " + meaning
+		return text + ", and " + stillText
 	}
 	if limit := o.GetTransfer().GetRateLimit(); limit > 0 && text != "" {
 		text += " (the limit is " + Bytes(limit) + "/s)"

@@ -13,7 +13,7 @@ import (
 
 // Loss describes the writes that a forced promotion lost, and where they are kept. Each member of a group gets a line.
 func Loss(l *tarnv1.Loss) string {
-	text := fmt.Sprintf("%s, epoch %d: %s", Stamp(l.GetAt()), l.GetReport().GetEpochTo(), lostWrites(l))
+	text := Stamp(l.GetAt()) + ": " + lostWrites(l)
 	if l.GetDiscarded() {
 		text += " under a takeover that was discarded"
 	}
@@ -45,8 +45,8 @@ func Loss(l *tarnv1.Loss) string {
 
 // UncheckedLoss describes a takeover after a clean stop, whose former owner has not returned yet.
 func UncheckedLoss(l *tarnv1.Loss) string {
-	return fmt.Sprintf("%s, epoch %d: %s; when the host of replica %s is back, tarn checks that it has not served since",
-		Stamp(l.GetAt()), l.GetReport().GetEpochTo(), NoKnownLoss, l.GetReplicaId())
+	return fmt.Sprintf("%s: %s; when the host of replica %s is back, tarn checks that it has not served since",
+		Stamp(l.GetAt()), NoKnownLoss, l.GetReplicaId())
 }
 
 func lostWrites(l *tarnv1.Loss) string {

@@ -41,7 +41,7 @@ func ReplicaError(r *tarnv1.Replica) string {
 	if e == nil {
 		return ""
 	}
-	text := Enum(e.GetCode()) + ": " + e.GetMessage()
+	text := cmp.Or(e.GetMessage(), Words(Enum(e.GetCode())))
 	if e.GetRetrying() {
 		text += " (trying again by itself)"
 	}
@@ -169,9 +169,24 @@ func ServedWord(s *tarnv1.Serving) string {
 	case tarnv1.ServingState_SERVING_STATE_CHANGING:
 		return "changing"
 	case tarnv1.ServingState_SERVING_STATE_NOT_SERVED:
-		return "no: " + Enum(s.GetCause())
+		return "no: " + Cause(s)
 	}
 	return "unknown"
+}
+
+// Cause says in a few words why a share is not served.
+func Cause(s *tarnv1.Serving) string {
+	return cmp.Or(servingCauses[s.GetCause()], Words(Enum(s.GetCause())), "cause unknown")
+}
+
+// servingCauses has the causes whose names are no plain words.
+var servingCauses = map[tarnv1.ServingCause]string{
+	tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT:  "its host is silent",
+	tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE:     "its host has no lease",
+	tarnv1.ServingCause_SERVING_CAUSE_CONSENT:      "a promotion waits for consent",
+	tarnv1.ServingCause_SERVING_CAUSE_RESTORED:     "it waits after a restore",
+	tarnv1.ServingCause_SERVING_CAUSE_SOFT_DELETED: "it is deleted softly",
+	tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:    "its pool is lost",
 }
 
 // Severity rates a cluster status; it is unspecified if all is well. It also checks the counters,

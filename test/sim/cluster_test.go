@@ -114,6 +114,7 @@ func (w *world) installNode(m *machine) {
 	m.node = &node{daemon: daemon{disk: w.newDisk()}, old: m.name == w.cluster.OldNode}
 	id, err := controlplane.NodeID(m.node.disk)
 	w.must(err)
+	m.node.id = id
 	w.issue(m.node.disk, identity.Subject{Role: identity.RoleControl, ID: id})
 	w.must(w.ca.Save(filepath.Join(m.node.disk, "pki")))
 	w.nodes = append(w.nodes, m)

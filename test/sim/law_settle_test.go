@@ -204,21 +204,33 @@ func (w *world) checkCommand(p *tarnv1.Problem) {
 	if w.verdict != nil {
 		return
 	}
-	config := filepath.Join(w.dir, "desk", "client.toml")
-	text := fmt.Sprintf("addresses = [\"%s\"]\npki = \"pki\"\n", strings.Join(addressesOf(w.nodes), `", "`))
-	w.must(os.WriteFile(config, []byte(text), 0o600))
-	var output strings.Builder
-	var code int
+	if code, output := w.tarn(strings.Fields(strings.TrimPrefix(p.GetCommand(), "tarn "))...); code != 0 || p.GetCommand() == "" {
+		w.broken(settles, "%s: `%s` ends with %d: %s", p.GetKind(), p.GetCommand(), code, output)
+	}
+}
+
+// tarn runs the real command line while the cluster runs.
+func (w *world) tarn(args ...string) (code int, output string) {
 	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		defer close(done)
-		args := strings.Fields(strings.TrimPrefix(p.GetCommand(), "tarn "))
-		code = cli.Program{Dial: w.desk.dial}.Run(ctx, args, []string{"TARN_CONFIG=" + config}, strings.NewReader(""), &output, &output)
+		code, output = w.runTarn(ctx, args, w.nodes...)
 	}()
 	w.runUntil(settlingTime, done, func() bool { return false })
 	cancel()
-	if <-done; code != 0 || p.GetCommand() == "" {
-		w.broken(settles, "%s: `%s` ends with %d: %s", p.GetKind(), p.GetCommand(), code, &output)
+	<-done
+	return code, output
+}
+
+// runTarn runs the command line with the addresses of some nodes. It is safe for any goroutine.
+func (w *world) runTarn(ctx context.Context, args []string, nodes ...*machine) (code int, output string) {
+	config := filepath.Join(w.dir, "desk", strings.Join(namesOf(nodes), "-")+".toml")
+	text := fmt.Sprintf("addresses = [\"%s\"]\npki = \"pki\"\n", strings.Join(addressesOf(nodes), `", "`))
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+		return 1, err.Error()
 	}
+	var out strings.Builder
+	code = cli.Program{Dial: w.desk.dial}.Run(ctx, args, []string{"TARN_CONFIG=" + config}, strings.NewReader(""), &out, &out)
+	return code, out.String()
 }

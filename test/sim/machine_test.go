@@ -56,6 +56,7 @@ type daemon struct {
 
 type node struct {
 	daemon
+	id    string
 	old   bool // it offers the previous command version
 	state *controlplane.Node
 }

@@ -156,8 +156,8 @@ func (w *world) mendBaselessCopies([]string) error {
 	status, unanswered := ask(w, w.api.Operator.GetStatus, &tarnv1.GetStatusRequest{})
 	for _, problem := range status.GetProblems() {
 		if found := mendAdvice.FindStringSubmatch(problem); found != nil && slices.ContainsFunc(w.hosts, (*machine).wasTouched) {
-			_, err := ask(w, w.api.Replicas.MendReplica, &tarnv1.MendReplicaRequest{Id: found[1]})
-			w.note("    %s is mended: %v", found[1], err)
+			_, output := w.tarn("replica", "mend", found[1])
+			w.note("    tarn replica mend %s: %s", found[1], output)
 		}
 	}
 	return unanswered

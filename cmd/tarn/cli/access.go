@@ -17,7 +17,8 @@ type accessCmd struct {
 }
 
 var accessView = view[*tarnv1.AccessRule]{
-	id: (*tarnv1.AccessRule).GetId,
+	id:  (*tarnv1.AccessRule).GetId,
+	key: []string{"TO"},
 	list: []column[*tarnv1.AccessRule]{
 		{"ID", (*tarnv1.AccessRule).GetId},
 		{"TYPE", (*tarnv1.AccessRule).GetAccessType},
@@ -69,7 +70,7 @@ func (c *accessAllow) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	return accessView.printDone(a, rule, ruleText(rule, c.Share), "ID", "STATE")
+	return accessView.printDone(a, rule, ruleText(rule, c.Share), "STATE")
 }
 
 func (a *app) awaitRule(ctx context.Context, flags waitFlags, rule *tarnv1.AccessRule) (*tarnv1.AccessRule, error) {

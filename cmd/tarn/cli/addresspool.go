@@ -20,7 +20,8 @@ type addressPoolCmd struct {
 }
 
 var addressPoolView = view[*tarnv1.AddressPool]{
-	id: (*tarnv1.AddressPool).GetId,
+	id:  (*tarnv1.AddressPool).GetId,
+	key: []string{"NAME"},
 	list: []column[*tarnv1.AddressPool]{
 		{"ID", (*tarnv1.AddressPool).GetId},
 		{"NAME", (*tarnv1.AddressPool).GetName},

@@ -8,6 +8,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/controlplane/refs"
 	"tarn/internal/dial"
 )
 
@@ -41,6 +42,8 @@ type app struct {
 	// dial opens the client. Tests replace it to use fake services.
 	dial func(a *app) (*client.Client, error)
 	api  *client.Client
+	// namer is nil until the first use.
+	namer *refs.Namer
 }
 
 func newApp(env []string, stdin io.Reader, stdout, stderr io.Writer) *app {

@@ -132,7 +132,10 @@ func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 		v.String(), summary, display.Problems(s, tarnv1.Severity_SEVERITY_CRITICAL), display.Problems(s, tarnv1.Severity_SEVERITY_WARNING), s.GetShares(), s.GetSharesNotServed(),
 		s.GetSharesWithoutCopy(), s.GetMissedRpo(), s.GetWorstLag().AsDuration().Seconds(), s.GetHostsDown())
 	for _, p := range s.GetProblemDetails() {
-		fmt.Fprintf(w, "%s %s: %s\n  next: %s\n", enumText(p.GetSeverity()), enumText(p.GetKind()), pluginText(p.GetText()), pluginText(p.GetCommand()))
+		fmt.Fprintf(w, "%s %s: %s\n", enumText(p.GetSeverity()), enumText(p.GetKind()), pluginText(p.GetText()))
+		if next, said := display.Command(p); !said {
+			fmt.Fprintf(w, "  next: %s\n", pluginText(next))
+		}
 	}
 	for _, text := range s.GetProblems()[len(s.GetProblemDetails()):] {
 		fmt.Fprintln(w, pluginText(text))

@@ -28,8 +28,6 @@ var copyView = view[*tarnv1.DivergentCopy]{
 	list: []column[*tarnv1.DivergentCopy]{
 		{"GUID", func(c *tarnv1.DivergentCopy) string { return guidText(c.GetGuid()) }},
 		{"SHARE", (*tarnv1.DivergentCopy).GetShareId},
-		{"REPLICA", (*tarnv1.DivergentCopy).GetReplicaId},
-		{"EPOCH", func(c *tarnv1.DivergentCopy) string { return strconv.FormatUint(c.GetEpoch(), 10) }},
 		{"USED", func(c *tarnv1.DivergentCopy) string { return bytesText(c.GetUsedBytes()) }},
 		{"SINCE", func(c *tarnv1.DivergentCopy) string { return stampText(c.GetCreatedAt()) }},
 		{"HOST", (*tarnv1.DivergentCopy).GetHost},
@@ -143,7 +141,6 @@ var copyDetailView = view[*tarnv1.DivergentDetail]{
 		{"Share", func(d *tarnv1.DivergentDetail) string { return d.GetCopy().GetShareId() }},
 		{"Replica", func(d *tarnv1.DivergentDetail) string { return d.GetCopy().GetReplicaId() }},
 		{"State", func(d *tarnv1.DivergentDetail) string { return copyStateText(d.GetCopy()) }},
-		{"Written under epoch", func(d *tarnv1.DivergentDetail) string { return strconv.FormatUint(d.GetCopy().GetEpoch(), 10) }},
 		{"Put aside", func(d *tarnv1.DivergentDetail) string { return stampText(d.GetCopy().GetCreatedAt()) }},
 		{"Used by it alone", func(d *tarnv1.DivergentDetail) string { return bytesText(d.GetCopy().GetUsedBytes()) }},
 		{"Host", func(d *tarnv1.DivergentDetail) string { return d.GetCopy().GetHost() }},
@@ -298,8 +295,8 @@ func (c *divergentPurge) confirmAll(ctx context.Context, a *app, all []*tarnv1.D
 // confirm prints the data that the purge destroys and, without --yes, has the user type the copy's
 // GUID.
 func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.DivergentDetail) error {
-	fmt.Fprintf(a.stderr, "This destroys %s on %s for good: %d snapshots with all that was written under epoch %d and is nowhere else, %s.\n",
-		d.GetCopy().GetDataset(), d.GetCopy().GetHost(), d.GetTotal(), d.GetCopy().GetEpoch(), bytesText(d.GetCopy().GetUsedBytes()))
+	fmt.Fprintf(a.stderr, "This destroys %s on %s for good: %d snapshots with all that was written in them and is nowhere else, %s.\n",
+		d.GetCopy().GetDataset(), d.GetCopy().GetHost(), d.GetTotal(), bytesText(d.GetCopy().GetUsedBytes()))
 	for _, s := range d.GetSnapshots() {
 		fmt.Fprintf(a.stderr, "  %s  %s  %s\n", stampText(s.GetCreatedAt()), guidText(s.GetGuid()), command.Printable(s.GetName()))
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -23,10 +24,16 @@ var eventView = view[*tarnv1.Event]{
 	id: (*tarnv1.Event).GetId,
 	list: []column[*tarnv1.Event]{
 		{"AT", func(e *tarnv1.Event) string { return stampText(e.GetAt()) }},
-		{"TYPE", (*tarnv1.Event).GetType},
-		{"ID", (*tarnv1.Event).GetId},
+		{"RECORD", eventSubject},
 		{"NOW", sentence(display.Event)},
 	},
+}
+
+func eventSubject(e *tarnv1.Event) string {
+	if m := e.GetMessage(); m != nil {
+		return "message on " + subjectText(m)
+	}
+	return e.GetType() + " " + cmp.Or(e.GetHost().GetName(), e.GetId())
 }
 
 // pollEvents is the timeout of the long poll for new events.

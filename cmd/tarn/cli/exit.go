@@ -1,11 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -14,6 +14,7 @@ import (
 	"tarn/agent"
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -56,36 +57,36 @@ func (a *app) report(err error) int {
 	if v, printed := errors.AsType[verdict](err); printed {
 		return int(v)
 	}
-	text := command.ErrorText(err)
-	fmt.Fprintln(a.stderr, "tarn:", command.LocalTimes(a.inUsersWords(text, err)))
+	text, details := command.ErrorText(err), ""
+	if failed, _ := client.Detail[*tarnv1.PlacementFailure](err); len(failed.GetRefusals()) > 1 {
+		text, _, _ = strings.Cut(text, ": of ") // the table says it without the names of filters
+	}
 	for _, v := range client.Violations(err) {
-		if line := v.GetField() + ": " + v.GetRule(); line != text {
-			fmt.Fprintln(a.stderr, "  "+command.LocalTimes(line))
+		if line := v.GetField() + ": " + v.GetRule(); strings.Contains(text, line) {
+			text = strings.Replace(text, line, a.inUsersWords(v), 1)
+		} else {
+			details += "\n  " + a.inUsersWords(v)
 		}
 	}
+	fmt.Fprintln(a.stderr, "tarn:", a.named(command.LocalTimes(text+details)))
 	printRefusals(a.stderr, err)
 	printQuota(a.stderr, err)
 	if hint := a.nextStep(err); hint != "" {
-		fmt.Fprintln(a.stderr, "next:", command.LocalTimes(hint))
+		fmt.Fprintln(a.stderr, "next:", a.named(command.LocalTimes(hint)))
 	}
 	return command.ExitCode(err)
 }
 
-// impliedFields are the fields of requests that the command line fills from other arguments. Their refusals are whole
-// sentences.
-var impliedFields = []string{"id", "share_id", "from_share_id", "snapshot_id", "replica_id", "availability_zone", "consent"}
-
-// inUsersWords returns the text of an error with the name of a refused field as the flag that the user has typed, or
-// without it if the field is implied.
-func (a *app) inUsersWords(text string, err error) string {
-	for _, v := range client.Violations(err) {
-		line := v.GetField() + ": " + v.GetRule()
-		if connect.CodeOf(err) == connect.CodeFailedPrecondition && slices.Contains(impliedFields, v.GetField()) {
-			return strings.Replace(text, line, v.GetRule(), 1)
-		}
-		if flag := strings.ReplaceAll(v.GetField(), "_", "-"); a.parsed != nil && a.given(flag) {
-			return strings.Replace(text, line, "--"+flag+": "+v.GetRule(), 1)
-		}
+// inUsersWords returns a violation with a flag or plain words in place of the name of its field.
+func (a *app) inUsersWords(v *tarnv1.FieldViolation) string {
+	field := strings.TrimSuffix(strings.TrimSuffix(v.GetField(), "_id"), "_gib")
+	if _, key, isSpec := strings.Cut(field, "extra_specs."); isSpec {
+		return key + ": " + v.GetRule()
+	}
+	flag := a.flagNamed(strings.ReplaceAll(field, "_", "-"))
+	text := display.Refusal(cmp.Or(flag, strings.ReplaceAll(field, "_", " ")), v.GetRule())
+	if text == v.GetRule() && flag != "" && a.given(flag[2:]) {
+		return flag + ": " + text
 	}
 	return text
 }
@@ -96,9 +97,9 @@ func printRefusals(w io.Writer, err error) {
 		return
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(tw, "  POOL\tREFUSED BY\tREASON")
+	fmt.Fprintln(tw, "  POOL\tREASON")
 	for _, r := range failed.GetRefusals() {
-		fmt.Fprintf(tw, "  %s\t%s\t%s\n", r.GetPool(), r.GetFilter(), r.GetReason())
+		fmt.Fprintf(tw, "  %s\t%s\n", r.GetPool(), r.GetReason())
 	}
 	tw.Flush()
 }
@@ -135,6 +136,9 @@ func (a *app) nextStep(err error) string {
 	for _, v := range client.Violations(err) {
 		if v.GetField() == "consent.reason" || v.GetField() == client.ReasonHeader {
 			return "say why with --reason"
+		}
+		if v.GetField() == "share_type" && connect.CodeOf(err) == connect.CodeInvalidArgument {
+			return "`tarn share-type list` has the types for --type, and an operator makes one with `tarn share-type create NAME`"
 		}
 	}
 	switch connect.CodeOf(err) {

@@ -49,6 +49,19 @@ func (a *app) given(name string) bool {
 	return slices.ContainsFunc(a.givenFlags(), func(f *kong.Flag) bool { return f.Name == name })
 }
 
+// flagNamed returns the command's flag with this name or alias, as in --type, or "" if it has none.
+func (a *app) flagNamed(name string) string {
+	if a.parsed == nil {
+		return ""
+	}
+	for _, f := range a.parsed.Flags() {
+		if f.Name == name || slices.Contains(f.Aliases, name) {
+			return "--" + f.Name
+		}
+	}
+	return ""
+}
+
 // isOn reports whether the command's flag with this name has a value, which may be its default.
 func (a *app) isOn(name string) bool {
 	return slices.ContainsFunc(a.parsed.Flags(), func(f *kong.Flag) bool { return f.Name == name && !f.Target.IsZero() })

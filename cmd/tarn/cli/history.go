@@ -80,7 +80,7 @@ func (a *app) reportGaps(h *tarnv1.ShareHistory) error {
 	for _, r := range h.GetReplicas() {
 		answered = answered || r.GetError() == ""
 		if r.GetError() != "" {
-			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", placeText(r), command.Sentence(r.GetError()))
+			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", display.PlaceAmong(r, h.GetReplicas()), command.Sentence(r.GetError()))
 		} else if r.GetOmitted() > 0 {
 			fmt.Fprintf(a.stderr, "the %d oldest states on %s are not listed; --at TIME finds them\n", r.GetOmitted(), placeText(r))
 		}

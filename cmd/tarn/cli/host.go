@@ -32,7 +32,8 @@ type hostCmd struct {
 }
 
 var hostView = view[*tarnv1.Host]{
-	id: (*tarnv1.Host).GetId,
+	id:  (*tarnv1.Host).GetId,
+	key: []string{"NAME"},
 	list: []column[*tarnv1.Host]{
 		{"ID", (*tarnv1.Host).GetId},
 		{"NAME", (*tarnv1.Host).GetName},

@@ -210,7 +210,7 @@ func (row listedShare) cells() []string {
 	} else if row.Backup {
 		cells[2] += map[bool]string{true: " (backup)", false: " (backup: " + strings.TrimPrefix(display.ServedWord(row.share.GetServing()), "no: ") + ")"}[row.Served]
 	} else if !row.Served {
-		cells[2] += " (served: " + display.ServedWord(row.share.GetServing()) + ")"
+		cells[2] += " (" + notServedText(row.share.GetServing()) + ")"
 	}
 	if !row.reported {
 		cells[5] = ""
@@ -222,4 +222,14 @@ func (row listedShare) cells() []string {
 		cells[i] = command.Printable(cells[i])
 	}
 	return cells
+}
+
+func notServedText(s *tarnv1.Serving) string {
+	switch s.GetState() {
+	case tarnv1.ServingState_SERVING_STATE_NOT_SERVED:
+		return "not served: " + display.Cause(s)
+	case tarnv1.ServingState_SERVING_STATE_CHANGING:
+		return "changing"
+	}
+	return "unknown whether served"
 }

@@ -52,7 +52,7 @@ func (c *shareManage) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	return shareView.printDone(a, s, c.Dataset+doneText(isAvailable(s), "adopted")+" as share "+nameOf(s), "ID", "Size", "Mount with")
+	return shareView.printDone(a, s, c.Dataset+doneText(isAvailable(s), "adopted")+" as share "+nameOf(s), "Size", "Mount with")
 }
 
 // awaitManaged waits until a dataset has been adopted as a share. The host reports obstacles on the
@@ -210,7 +210,7 @@ func (c *snapshotManage) Run(ctx context.Context, a *app, api *client.Client) er
 			return err
 		}
 	}
-	return snapshotView.printDone(a, s, c.Snapshot+doneText(isAvailable(s), "adopted")+" as snapshot "+nameOf(s), "ID")
+	return snapshotView.printDone(a, s, c.Snapshot+doneText(isAvailable(s), "adopted")+" as snapshot "+nameOf(s))
 }
 
 type snapshotUnmanage struct {

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"connectrpc.com/connect"
+
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/workflow"
 	"tarn/internal/hostpool"
@@ -88,10 +90,19 @@ func (a *app) printPreview(p *tarnv1.ManagePreview, err error) error {
 	return nil
 }
 
-func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) error {
-	if c.FromDataset == "" {
-		return usage("--dry-run needs --into with a dataset that exists: other replicas are placed and filled")
+// check is the dry run of a replica with a new dataset.
+func (c *replicaCreate) check(ctx context.Context, a *app, req *tarnv1.CreateReplicaRequest) error {
+	_, err := a.api.Replicas.CheckReplica(ctx, req)
+	if connect.CodeOf(err) == connect.CodeUnimplemented {
+		return usage("with a control plane before 0.9, --dry-run needs --into with a dataset that exists")
 	}
+	if err == nil {
+		a.PrintResult(req.GetShareId(), "%s can get that replica; nothing was changed", command.Printable(c.Share))
+	}
+	return err
+}
+
+func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) error {
 	p, err := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{
 		ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.FromDataset, MaxWait: c.wait(),
 	})

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -20,9 +23,7 @@ var messageView = view[*tarnv1.UserMessage]{
 	list: []column[*tarnv1.UserMessage]{
 		{"ID", (*tarnv1.UserMessage).GetId},
 		{"CREATED", func(m *tarnv1.UserMessage) string { return stampText(m.GetCreatedAt()) }},
-		{"RESOURCE", func(m *tarnv1.UserMessage) string { return m.GetResourceType() + " " + m.GetResourceId() }},
-		{"ACTION", (*tarnv1.UserMessage).GetActionId},
-		{"DETAIL", (*tarnv1.UserMessage).GetDetailId},
+		{"RESOURCE", subjectText},
 		{"MESSAGE", sentence((*tarnv1.UserMessage).GetUserMessage)},
 	},
 	detail: []column[*tarnv1.UserMessage]{
@@ -30,18 +31,36 @@ var messageView = view[*tarnv1.UserMessage]{
 		{"Created", func(m *tarnv1.UserMessage) string { return stampText(m.GetCreatedAt()) }},
 		{"Expires", func(m *tarnv1.UserMessage) string { return stampText(m.GetExpiresAt()) }},
 		{"Level", (*tarnv1.UserMessage).GetMessageLevel},
-		{"Resource", func(m *tarnv1.UserMessage) string { return m.GetResourceType() + " " + m.GetResourceId() }},
-		{"Action", (*tarnv1.UserMessage).GetActionId},
-		{"Detail", (*tarnv1.UserMessage).GetDetailId},
+		{"Resource", subjectText},
 		{"Request", (*tarnv1.UserMessage).GetRequestId},
 		{"Message", sentence((*tarnv1.UserMessage).GetUserMessage)},
 	},
 }
 
+// subjectText names the resource of a message, as in "replica ID".
+func subjectText(m *tarnv1.UserMessage) string {
+	return display.Words(strings.ToLower(strings.TrimPrefix(m.GetResourceType(), "SHARE_"))) + " " + m.GetResourceId()
+}
+
+// resourceID returns the id of the share, replica or snapshot that ref names. Any id is taken as it is.
+func (a *app) resourceID(ctx context.Context, ref string) (string, error) {
+	if _, isID := asID(ref); isID || ref == "" {
+		return ref, nil
+	}
+	s, r, err := a.shareOrReplica(ctx, ref)
+	if command.ExitCode(err) != exitNotFound {
+		return cmp.Or(r.GetId(), s.GetId()), err
+	}
+	if id, noSnapshot := a.snapshotID(ctx, ref); noSnapshot == nil {
+		return id, nil
+	}
+	return "", err
+}
+
 type messageList struct {
 	pageFlags
 	watchFlags
-	Resource     string `aliases:"resource-id" help:"List only messages about the resource with this id."`
+	Resource     string `aliases:"resource-id" help:"List only messages about this share, replica or snapshot, or about the resource with this id."`
 	ResourceType string `help:"List only messages about this type of resource: SHARE, SHARE_REPLICA, SHARE_SNAPSHOT or ACCESS_RULE."`
 }
 
@@ -50,9 +69,13 @@ func (c *messageList) Run(ctx context.Context, a *app, api *client.Client) error
 	if c.ResourceType = strings.ToUpper(c.ResourceType); !slices.Contains(kinds, c.ResourceType) {
 		return usage("--resource-type: %q is not one of %s", c.ResourceType, strings.Join(kinds[1:], ", "))
 	}
+	resource, err := a.resourceID(ctx, c.Resource)
+	if err != nil {
+		return err
+	}
 	req := &tarnv1.ListMessagesRequest{
 		Limit: c.pageSize(), Consistency: c.consistency(), AllProjects: c.All,
-		ResourceId: c.Resource, ResourceType: c.ResourceType,
+		ResourceId: resource, ResourceType: c.ResourceType,
 	}
 	fetch := paged(c.pageFlags, api.Messages.ListMessages, req, (*tarnv1.ListMessagesResponse).GetMessages)
 	return messageView.watchList(ctx, a, c.watchFlags, fetch)

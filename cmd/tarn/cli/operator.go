@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"slices"
 
 	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
@@ -68,10 +69,16 @@ func (c *raftAdd) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type raftRemove struct {
-	ID string `arg:"" help:"Id of the Raft server."`
+	ID string `arg:"" help:"Address or id of the Raft server."`
 }
 
 func (c *raftRemove) Run(ctx context.Context, a *app, api *client.Client) error {
+	if _, isID := asID(c.ID); !isID {
+		s, _ := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{}) // the removal reports a failure
+		if i := slices.IndexFunc(s.GetRaftServers(), func(n *tarnv1.RaftServer) bool { return n.GetAddress() == c.ID }); i >= 0 {
+			c.ID = s.GetRaftServers()[i].GetId()
+		}
+	}
 	answer, err := api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: c.ID})
 	if err != nil {
 		return err

@@ -23,8 +23,10 @@ type column[T any] struct {
 
 // view defines how records of one kind are printed.
 type view[T proto.Message] struct {
-	id     func(T) string
-	list   []column[T]
+	id   func(T) string
+	list []column[T]
+	// key has the heads of the columns by which commands find a record. Where they suffice, a list has no column ID.
+	key    []string
 	detail []column[T]
 	// adapt, if set, changes the rows of detail for one record.
 	adapt func(T, []column[T]) []column[T]
@@ -41,12 +43,39 @@ func (v view[T]) printList(a *app, w io.Writer, items []T) error {
 		return a.PrintMachine(w, asMessages(items))
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(tw, strings.Join(heads(v.list), "\t"))
-	cols := withShareNames(a, v.list, items)
+	cols := withNames(a, v.list, items)
+	if len(v.key) > 0 && !a.listsAllProjects() && tellsApart(cols, v.key, items) {
+		cols = slices.DeleteFunc(cols, func(c column[T]) bool { return c.head == "ID" })
+	}
+	fmt.Fprintln(tw, strings.Join(heads(cols), "\t"))
 	for _, item := range items {
 		fmt.Fprintln(tw, strings.Join(cells(cols, item), "\t"))
 	}
 	return tw.Flush()
+}
+
+// listsAllProjects reports whether a list may have records whose names commands do not look up.
+func (a *app) listsAllProjects() bool { return a.parsed != nil && a.given("all-projects") }
+
+// tellsApart reports whether the columns with the given heads name each item in full, and no two alike.
+func tellsApart[T any](cols []column[T], heads []string, items []T) bool {
+	key := slices.DeleteFunc(slices.Clone(cols), func(c column[T]) bool { return !slices.Contains(heads, c.head) })
+	seen := map[string]bool{}
+	for _, item := range items {
+		words := cells(key, item)
+		name := strings.Join(words, "\t")
+		if seen[name] || !isWhole(words[0]) {
+			return false
+		}
+		seen[name] = true
+	}
+	return true
+}
+
+// isWhole reports whether a cell has a name as it can be typed.
+func isWhole(cell string) bool {
+	_, isID := asID(cell)
+	return cell != "-" && !isID && !strings.ContainsAny(cell, "…?")
 }
 
 func (v view[T]) printOne(a *app, w io.Writer, item T) error {
@@ -85,7 +114,7 @@ func (v view[T]) rowsOf(item T) []column[T] {
 // printRecord prints a label and a value for each row. It leaves out the rows without a value, which do not apply.
 func printRecord[T any](a *app, w io.Writer, indent string, rows []column[T], item T) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, row := range withShareNames(a, rows, []T{item}) {
+	for _, row := range withNames(a, rows, []T{item}) {
 		label, value := strings.ToLower(row.head), row.cell(item)
 		if value == "" {
 			continue
@@ -113,8 +142,22 @@ func isAvailable(record interface{ GetStatus() tarnv1.Status }) bool {
 // advise tells a person the next step after a change.
 func (a *app) advise(format string, args ...any) {
 	if a.ForPeople() {
-		fmt.Fprintf(a.stderr, "next: "+format+"\n", args...)
+		fmt.Fprintln(a.stderr, "next:", a.named(fmt.Sprintf(format, args...)))
 	}
+}
+
+// ownWords are the heads of the texts that people have written.
+var ownWords = []string{"name", "description", "metadata", "reason"}
+
+// withNames returns the columns with names in place of the ids in their sentences, and in the column of shares.
+func withNames[T any](a *app, cols []column[T], items []T) []column[T] {
+	cols = slices.Clone(withShareNames(a, cols, items))
+	for i, c := range cols {
+		if !slices.Contains(ownWords, strings.ToLower(c.head)) {
+			cols[i].cell = func(item T) string { return a.named(c.cell(item)) }
+		}
+	}
+	return cols
 }
 
 // withShareNames returns the columns with names in place of the ids in the column of shares.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tarn/cmd/tarn/command"
+	"tarn/controlplane/refs"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -135,19 +136,20 @@ func nameOf(record interface {
 	return cmp.Or(record.GetName(), record.GetId())
 }
 
+// named returns a sentence with names for its ids, unless the output is for a program.
+func (a *app) named(sentence string) string {
+	if a.api == nil || a.Output != "table" {
+		return sentence
+	}
+	return a.names().Sentence(context.Background(), sentence)
+}
+
+func (a *app) names() *refs.Namer {
+	a.namer = cmp.Or(a.namer, refs.New(a.api))
+	return a.namer
+}
+
 // replicaName returns SHARE/HOST for a message about a replica, or else its id.
 func (a *app) replicaName(ctx context.Context, id string) string {
-	r, err := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
-	if err != nil {
-		return id
-	}
-	s, _ := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
-	place := placeOf(r.GetHost(), r.GetAvailabilityZone())
-	if s.GetName() == "" || place == "" {
-		return id
-	}
-	if r.GetOffsite().GetLocal() {
-		place += "#" + r.GetPool()
-	}
-	return command.Printable(s.GetName() + "/" + place)
+	return a.names().Ref(ctx, id)
 }

@@ -91,7 +91,7 @@ func (c *promoteCmd) find(ctx context.Context, a *app) (s switchover, err error)
 		s.to, err = a.replica(ctx, cmp.Or(f.GetTargetReplicaId(), f.GetOwnerReplicaId())) // a repetition, after the roles have changed
 	} else if s.to == nil {
 		s.to, err = c.target(s.share, s.all)
-	} else if c.To != "" && !replicaIsAt(s.to, c.To) {
+	} else if c.To != "" && !display.IsAt(s.to, c.To) {
 		err = usage("replica %s is on %s, not on %s", c.Share, s.place(s.to), c.To).next("leave --to out, or name the share")
 	}
 	return s, err
@@ -123,7 +123,7 @@ func (a *app) refuseBackup(ctx context.Context, s *tarnv1.Share) error {
 // target returns the replica at --to, or else the only one that can be promoted.
 func (c *promoteCmd) target(s *tarnv1.Share, all []*tarnv1.Replica) (*tarnv1.Replica, error) {
 	copies := slices.DeleteFunc(slices.Clone(all), isActive)
-	fit := slices.DeleteFunc(slices.Clone(all), func(r *tarnv1.Replica) bool { return !replicaIsAt(r, c.To) })
+	fit := slices.DeleteFunc(slices.Clone(all), func(r *tarnv1.Replica) bool { return !display.IsAt(r, c.To) })
 	if c.To == "" {
 		fit = slices.DeleteFunc(slices.Clone(copies), func(r *tarnv1.Replica) bool { return r.GetOffsite() != nil })
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,7 +43,7 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(a.stderr, "promotion: active under epoch %d after %s\n", op.GetEpoch(), command.ShortDuration(time.Since(start)))
+	fmt.Fprintf(a.stderr, "promotion: complete after %s\n", command.ShortDuration(time.Since(start)))
 	printLoss(a.stderr, op)
 	return r, nil
 }
@@ -53,13 +54,15 @@ func promotionProgress(op *tarnv1.Promotion, r *tarnv1.Replica) (progress, error
 		return stepProgress(op, r), nil
 	case tarnv1.PromotionOutcome_PROMOTION_OUTCOME_COMPLETED:
 		p, err := statusProgress(r.GetStatus())
-		p.text = enumText(r.GetReplicaState()) + ", " + p.text
+		if p.text = "the new active replica is starting"; p.done {
+			p.text = "the new active replica is served"
+		}
 		if e := r.GetObserved().GetError(); e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
 			p.text += ": " + command.Printable(e.GetMessage())
 		}
 		return p, err
 	}
-	return progress{}, fail(exitRefused, "%w (epoch %d)", errPromotionEnded, op.GetEpoch()).next("`tarn message list --resource %s` says why", r.GetId())
+	return progress{}, fail(exitRefused, "%w", errPromotionEnded).next("`tarn message list --resource %s` says why", r.GetId())
 }
 
 // stepProgress describes the step of a running promotion.
@@ -124,6 +127,6 @@ func printLoss(w io.Writer, op *tarnv1.Promotion) {
 		fmt.Fprintf(w, "%s; `tarn replica divergent list` shows the copies of former members\n", command.Printable(off))
 	}
 	for _, s := range loss.GetLostSnapshots() {
-		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), command.Printable(s.GetName()))
+		fmt.Fprintf(w, "lost snapshot: %s\n", command.Printable(cmp.Or(s.GetName(), s.GetSnapshotId())))
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/workflow"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -56,7 +57,7 @@ func (c *replicateCmd) planAgain(ctx context.Context, a *app, req *tarnv1.Replic
 // replicaAt returns the replica at HOST or HOST#POOL, or nil.
 func replicaAt(all []*tarnv1.Replica, place string) *tarnv1.Replica {
 	for _, r := range all {
-		if replicaIsAt(r, place) {
+		if display.IsAt(r, place) {
 			return r
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/cmd/tarn/command"
-	"tarn/internal/hostpool"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -170,6 +170,10 @@ func (a *app) snapshot(ctx context.Context, ref string) (*tarnv1.Snapshot, error
 	for _, s := range answer.GetSnapshots() {
 		all = append(all, found[*tarnv1.Snapshot]{s, "of share " + s.GetShareId()})
 	}
+	if len(all) == 0 && strings.HasPrefix(ref, "tarn.") {
+		return nil, fail(exitNotFound, "%s is a state of a share's history, and no user's snapshot: only retention removes it", command.Printable(ref)).
+			next("`tarn runbook freeing space` says how to remove states sooner")
+	}
 	return pick("snapshot", ref, all)
 }
 
@@ -253,7 +257,7 @@ func (a *app) replicasAt(ctx context.Context, share, where string, find shareFin
 	}
 	var all []found[*tarnv1.Replica]
 	for _, r := range answer.GetReplicas() {
-		if replicaIsAt(r, where) {
+		if display.IsAt(r, where) {
 			all = append(all, found[*tarnv1.Replica]{r, enumText(r.GetReplicaState()) + " at " + r.GetHost()})
 		}
 	}
@@ -262,13 +266,4 @@ func (a *app) replicasAt(ctx context.Context, share, where string, find shareFin
 
 func (a *app) replicaID(ctx context.Context, ref string) (string, error) {
 	return idOf(ctx, ref, a.replica)
-}
-
-func replicaIsAt(r *tarnv1.Replica, where string) bool {
-	host, pool := hostpool.Cut(r.GetHost())
-	switch where {
-	case r.GetAvailabilityZone(), host, pool, host + "#" + pool, r.GetHost(), r.GetHostId():
-		return true
-	}
-	return where == enumText(r.GetReplicaState())
 }

@@ -60,22 +60,23 @@ func (c *shareRetention) print(a *app, found *tarnv1.ShareRetention) error {
 func (a *app) reportSilentHosts(found *tarnv1.ShareRetention) error {
 	silent := 0
 	for _, r := range found.GetReplicas() {
+		name := a.replicaName(context.Background(), r.GetReplicaId())
 		if r.GetPreview() == nil {
 			silent++
-			fmt.Fprintf(a.stderr, "replica %s %s: %s\n", r.GetReplicaId(), r.GetHost(), r.GetError())
+			fmt.Fprintf(a.stderr, "replica %s: %s\n", name, r.GetError())
 		} else if r.GetError() != "" {
-			fmt.Fprintf(a.stderr, "replica %s %s: %s\n", r.GetReplicaId(), r.GetHost(), r.GetError())
+			fmt.Fprintf(a.stderr, "replica %s: %s\n", name, r.GetError())
 		} else if p := r.GetPreview(); p.GetMembers() > 0 {
-			fmt.Fprintf(a.stderr, "replica %s %s: with its %s, %d of %d snapshots go; only the root's are listed\n",
-				r.GetReplicaId(), r.GetHost(), command.Plural(int(p.GetMembers()), "member"), p.GetGoing(), p.GetTotal())
+			fmt.Fprintf(a.stderr, "replica %s: with its %s, %d of %d snapshots go; only the root's are listed\n",
+				name, command.Plural(int(p.GetMembers()), "member"), p.GetGoing(), p.GetTotal())
 		} else if n := int(r.GetPreview().GetTotal()) - len(r.GetPreview().GetSnapshots()); n > 0 {
-			fmt.Fprintf(a.stderr, "replica %s %s: the %d oldest of %d snapshots are not listed\n",
-				r.GetReplicaId(), r.GetHost(), n, r.GetPreview().GetTotal())
+			fmt.Fprintf(a.stderr, "replica %s: the %d oldest of %d snapshots are not listed\n",
+				name, n, r.GetPreview().GetTotal())
 		}
 		if at := r.GetPreview().GetAsOf(); at != nil && at.GetSeconds() == 0 {
-			fmt.Fprintf(a.stderr, "replica %s %s: nothing is removed by age until the clocks are known to agree\n", r.GetReplicaId(), r.GetHost())
+			fmt.Fprintf(a.stderr, "replica %s: nothing is removed by age until the clocks are known to agree\n", name)
 		} else if at != nil && time.Since(at.AsTime()).Abs() > time.Hour {
-			fmt.Fprintf(a.stderr, "replica %s %s: ages are counted to %s: its clock is not believed yet\n", r.GetReplicaId(), r.GetHost(), stampText(at))
+			fmt.Fprintf(a.stderr, "replica %s: ages are counted to %s: its clock is not believed yet\n", name, stampText(at))
 		}
 	}
 	if silent > 0 && silent == len(found.GetReplicas()) {

@@ -38,6 +38,7 @@ type shareCmd struct {
 
 var shareView = view[*tarnv1.Share]{
 	id:    (*tarnv1.Share).GetId,
+	key:   []string{"NAME"},
 	adapt: mirrorRows,
 	list: []column[*tarnv1.Share]{
 		{"ID", (*tarnv1.Share).GetId},
@@ -80,7 +81,6 @@ var shareView = view[*tarnv1.Share]{
 		{"Metadata", func(s *tarnv1.Share) string { return mapText(s.GetMetadata()) }},
 		{"Public", func(s *tarnv1.Share) string { return boolText(s.GetIsPublic()) }},
 		{"May write", sentence(writerText)},
-		{"Epoch", func(s *tarnv1.Share) string { return fmt.Sprint(s.GetFencing().GetEpoch()) }},
 		{"By proof", sentence(proofText)},
 		{"Promotion", sentence(promotionText)},
 		{"Lost", sentence(lossesText)},
@@ -181,7 +181,7 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 	}
-	err = shareView.printDone(a, s, "share "+nameOf(s)+doneText(isAvailable(s), "created"), "ID", "Size", "Host", "Mount with")
+	err = shareView.printDone(a, s, "share "+nameOf(s)+doneText(isAvailable(s), "created"), "Size", "Host", "Mount with")
 	a.advise("`tarn access allow %s ADDRESS` lets NFS clients in", shellWord(command.Printable(nameOf(s))))
 	return err
 }

@@ -23,7 +23,8 @@ type shareNetworkCmd struct {
 }
 
 var shareNetworkView = view[*tarnv1.ShareNetwork]{
-	id: (*tarnv1.ShareNetwork).GetId,
+	id:  (*tarnv1.ShareNetwork).GetId,
+	key: []string{"NAME"},
 	list: []column[*tarnv1.ShareNetwork]{
 		{"ID", (*tarnv1.ShareNetwork).GetId},
 		{"NAME", truncated((*tarnv1.ShareNetwork).GetName)},
@@ -66,7 +67,7 @@ type shareNetworkCreate struct {
 
 func (c *shareNetworkCreate) Run(ctx context.Context, a *app, api *client.Client) error {
 	n, err := api.Networks.CreateShareNetwork(ctx, &tarnv1.CreateShareNetworkRequest{Id: c.ID, Name: c.Name, Description: c.Description})
-	return shareNetworkView.printChange(a, n, err, "share network "+c.Name+" is created", "ID")
+	return shareNetworkView.printChange(a, n, err, "share network "+c.Name+" is created")
 }
 
 type shareNetworkSet struct {

@@ -24,7 +24,8 @@ type shareTypeCmd struct {
 }
 
 var shareTypeView = view[*tarnv1.ShareType]{
-	id: (*tarnv1.ShareType).GetId,
+	id:  (*tarnv1.ShareType).GetId,
+	key: []string{"NAME"},
 	list: []column[*tarnv1.ShareType]{
 		{"ID", (*tarnv1.ShareType).GetId},
 		{"NAME", truncated((*tarnv1.ShareType).GetName)},
@@ -101,7 +102,7 @@ func (c *shareTypeCreate) Run(ctx context.Context, a *app, api *client.Client) e
 			return err
 		}
 	}
-	return shareTypeView.printDone(a, t, "share type "+c.Name+" is created", "ID", "Extra specs")
+	return shareTypeView.printDone(a, t, "share type "+c.Name+" is created", "Extra specs")
 }
 
 type shareTypeList struct {

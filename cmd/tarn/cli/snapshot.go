@@ -23,7 +23,8 @@ type snapshotCmd struct {
 }
 
 var snapshotView = view[*tarnv1.Snapshot]{
-	id: (*tarnv1.Snapshot).GetId,
+	id:  (*tarnv1.Snapshot).GetId,
+	key: []string{"NAME"},
 	list: []column[*tarnv1.Snapshot]{
 		{"ID", (*tarnv1.Snapshot).GetId},
 		{"NAME", truncated((*tarnv1.Snapshot).GetName)},
@@ -88,7 +89,7 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 			return err
 		}
 	}
-	return snapshotView.printDone(a, s, "snapshot "+nameOf(s)+doneText(isAvailable(s), "taken"), "ID", "Taken")
+	return snapshotView.printDone(a, s, "snapshot "+nameOf(s)+doneText(isAvailable(s), "taken"), "Taken")
 }
 
 type snapshotList struct {

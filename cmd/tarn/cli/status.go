@@ -59,8 +59,7 @@ func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
 }
 
 func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
-	fmt.Fprintf(w, "cluster %s  leader %s  term %d  index %d\n",
-		s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"), s.GetTerm(), s.GetAppliedIndex())
+	fmt.Fprintf(w, "cluster %s  leader %s\n", s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"))
 	if age := s.GetAge().AsDuration(); age >= time.Second {
 		fmt.Fprintf(w, "age       %s: in a large cluster, one status serves all callers for some seconds\n", age.Round(time.Second))
 	}
@@ -68,7 +67,7 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 	if machines {
 		fmt.Fprintf(w, "hosts     %d up, %d down, %d disabled\n", s.GetHostsUp(), s.GetHostsDown(), s.GetHostsDisabled())
 	}
-	fmt.Fprintf(w, "shares    %d, %d not served; by status %d available, %d in error\n", s.GetShares(), s.GetSharesNotServed(), s.GetSharesAvailable(), s.GetSharesError())
+	fmt.Fprintf(w, "shares    %d, %d not served, %d in error\n", s.GetShares(), s.GetSharesNotServed(), s.GetSharesError())
 	fmt.Fprintf(w, "replicas  %d: %d active, %d in_sync, %d out_of_sync, %d in error\n", s.GetReplicas(),
 		s.GetReplicasActive(), s.GetReplicasInSync(), s.GetReplicasOutOfSync(), s.GetReplicasError())
 	fmt.Fprintf(w, "lag       worst %s, %d beyond their RPO; %d promotions running\n",
@@ -87,7 +86,9 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 		return nil
 	}
 	fmt.Fprintln(w)
-	return raftView.printList(a, w, s.GetRaftServers())
+	nodes := raftView
+	nodes.key = []string{"ADDRESS"}
+	return nodes.printList(a, w, s.GetRaftServers())
 }
 
 // quorumLines describes the consequences of losing each machine.

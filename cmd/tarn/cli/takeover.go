@@ -14,6 +14,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/controlplane/workflow"
 	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -87,12 +88,10 @@ func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (node *ta
 			next("on a terminal, the command without --dry-run shows the loss of each share, and asks")
 	case err != nil:
 		return nil, nil, err
-	case other == nil || !c.isNamed(other.GetName()) && !c.isNamed(node.GetName()):
+	case workflow.AnsweringServer(node, c.Off) != "":
+		return nil, nil, nodeAnswers(workflow.AnsweringServer(node, c.Off))
+	case other == nil || !c.isNamed(other.GetName()):
 		return node, nil, nil
-	case c.isNamed(node.GetName()):
-		return nil, nil, nodeAnswers(node.GetName())
-	case !other.GetSilent():
-		return nil, nil, nodeAnswers(other.GetName())
 	}
 	verb := "goes"
 	if c.DryRun {

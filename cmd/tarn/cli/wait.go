@@ -88,12 +88,12 @@ func newMeter(a *app, what string) *meter {
 }
 
 func (m *meter) show(p progress) {
-	p.text, p.figures = command.LocalTimes(p.text), command.LocalTimes(p.figures)
+	p.text, p.figures = m.a.named(command.LocalTimes(p.text)), command.LocalTimes(p.figures)
 	line := p.text
 	if m.tty {
 		line += p.figures + progressBar(p)
 	}
-	if line == m.last {
+	if line == m.last || line == "" {
 		return
 	}
 	m.last = line
@@ -123,7 +123,7 @@ func (m *meter) tell(lines ...string) {
 		if m.drawn {
 			line, m.last = "\r\x1b[K"+line, ""
 		}
-		fmt.Fprintln(m.a.stderr, line)
+		fmt.Fprintln(m.a.stderr, m.a.named(line))
 	}
 }
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -31,20 +31,11 @@ func writerText(s *tarnv1.Share) string {
 	return text + writeStateText(right)
 }
 
-// ownerText names a share's owner, with its host and zone if the response has them.
 func ownerText(f *tarnv1.Fencing) string {
-	var where []string
 	if host := f.GetRight().GetHost(); host != "" {
-		where = append(where, "host "+host)
+		return "the replica on " + host
 	}
-	if zone := f.GetRight().GetAvailabilityZone(); zone != "" {
-		where = append(where, "zone "+zone)
-	}
-	text := "replica " + cmp.Or(f.GetRight().GetReplicaId(), f.GetOwnerReplicaId())
-	if len(where) > 0 {
-		text += " (" + strings.Join(where, ", ") + ")"
-	}
-	return text
+	return "replica " + cmp.Or(f.GetRight().GetReplicaId(), f.GetOwnerReplicaId())
 }
 
 // isUnsettled reports whether a share's owner is in doubt after a restore of the control plane: a host
@@ -73,12 +64,9 @@ func proofText(s *tarnv1.Share) string {
 		return "none yet that the former active replica has stopped"
 	}
 	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED {
-		if f.GetEpoch() <= 1 {
-			return "none needed: the first owner"
-		}
-		return "none needed: the owner did not change"
+		return "" // the active replica has not changed
 	}
-	text := enumText(f.GetProof())
+	text := display.Words(enumText(f.GetProof()))
 	if since := f.GetRight().GetSince(); since != nil {
 		text += ", active since " + stampText(since)
 	}

@@ -3,9 +3,12 @@ package apitest
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -126,7 +129,8 @@ func (s *Server) SetLeaseWait(wait time.Duration) {
 	}
 }
 
-func (s *Server) material(subject identity.Subject) *identity.Material {
+// savePKI writes a new certificate for subject, with its key and authority, to a directory, and returns that.
+func (s *Server) savePKI(subject identity.Subject) string {
 	s.T.Helper()
 	if subject.ID == "" {
 		subject.ID = uuid.NewString()
@@ -139,11 +143,27 @@ func (s *Server) material(subject identity.Subject) *identity.Material {
 	if err := identity.SaveNode(dir, s.CA.CertPEM(), cert, key); err != nil {
 		s.T.Fatal(err)
 	}
-	m, err := identity.LoadMaterial(dir)
+	return dir
+}
+
+func (s *Server) material(subject identity.Subject) *identity.Material {
+	s.T.Helper()
+	m, err := identity.LoadMaterial(s.savePKI(subject))
 	if err != nil {
 		s.T.Fatal(err)
 	}
 	return m
+}
+
+// OperatorConfig returns the path of a configuration for an operator's command line.
+func (s *Server) OperatorConfig() string {
+	s.T.Helper()
+	dir := s.savePKI(OperatorSubject())
+	path := filepath.Join(dir, "client.toml")
+	if err := os.WriteFile(path, fmt.Appendf(nil, "addresses = [%q]\npki = %q\n", s.Addr, dir), 0o600); err != nil {
+		s.T.Fatal(err)
+	}
+	return path
 }
 
 // TLS returns a client configuration with a new certificate for subject.

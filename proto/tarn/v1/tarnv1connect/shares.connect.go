@@ -5,11 +5,13 @@
 package tarnv1connect
 
 import (
-	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
 	http "net/http"
 	strings "strings"
+
+	connect "connectrpc.com/connect"
+
 	v1 "tarn/proto/tarn/v1"
 )
 
@@ -165,6 +167,9 @@ const (
 	// ReplicaServiceCheckPromotionProcedure is the fully-qualified name of the ReplicaService's
 	// CheckPromotion RPC.
 	ReplicaServiceCheckPromotionProcedure = "/tarn.v1.ReplicaService/CheckPromotion"
+	// ReplicaServiceCheckReplicaProcedure is the fully-qualified name of the ReplicaService's
+	// CheckReplica RPC.
+	ReplicaServiceCheckReplicaProcedure = "/tarn.v1.ReplicaService/CheckReplica"
 	// ReplicaServiceGetPromotionProcedure is the fully-qualified name of the ReplicaService's
 	// GetPromotion RPC.
 	ReplicaServiceGetPromotionProcedure = "/tarn.v1.ReplicaService/GetPromotion"
@@ -1553,6 +1558,8 @@ type ReplicaServiceClient interface {
 	PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error)
 	// Returns the error that PromoteReplica would return for this request. It changes nothing.
 	CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error)
+	// Returns the error that CreateReplica would return for this request. It changes nothing.
+	CheckReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Empty, error)
 	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
 	// this method; promotions that began before then are NOT_FOUND.
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
@@ -1667,6 +1674,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			httpClient,
 			baseURL+ReplicaServiceCheckPromotionProcedure,
 			connect.WithSchema(replicaServiceMethods.ByName("CheckPromotion")),
+			connect.WithClientOptions(opts...),
+		),
+		checkReplica: connect.NewClient[v1.CreateReplicaRequest, v1.Empty](
+			httpClient,
+			baseURL+ReplicaServiceCheckReplicaProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("CheckReplica")),
 			connect.WithClientOptions(opts...),
 		),
 		getPromotion: connect.NewClient[v1.GetPromotionRequest, v1.Promotion](
@@ -1836,6 +1849,7 @@ type replicaServiceClient struct {
 	promoteReplica             *connect.Client[v1.PromoteReplicaRequest, v1.PromoteReplicaResponse]
 	previewPromotion           *connect.Client[v1.GetRequest, v1.PromotionPreview]
 	checkPromotion             *connect.Client[v1.PromoteReplicaRequest, v1.Empty]
+	checkReplica               *connect.Client[v1.CreateReplicaRequest, v1.Empty]
 	getPromotion               *connect.Client[v1.GetPromotionRequest, v1.Promotion]
 	listPromotions             *connect.Client[v1.ListPromotionsRequest, v1.ListPromotionsResponse]
 	cancelPromotion            *connect.Client[v1.CancelPromotionRequest, v1.Replica]
@@ -1912,6 +1926,15 @@ func (c *replicaServiceClient) PreviewPromotion(ctx context.Context, req *v1.Get
 // CheckPromotion calls tarn.v1.ReplicaService.CheckPromotion.
 func (c *replicaServiceClient) CheckPromotion(ctx context.Context, req *v1.PromoteReplicaRequest) (*v1.Empty, error) {
 	response, err := c.checkPromotion.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// CheckReplica calls tarn.v1.ReplicaService.CheckReplica.
+func (c *replicaServiceClient) CheckReplica(ctx context.Context, req *v1.CreateReplicaRequest) (*v1.Empty, error) {
+	response, err := c.checkReplica.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2172,6 +2195,8 @@ type ReplicaServiceHandler interface {
 	PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error)
 	// Returns the error that PromoteReplica would return for this request. It changes nothing.
 	CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error)
+	// Returns the error that CreateReplica would return for this request. It changes nothing.
+	CheckReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Empty, error)
 	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
 	// this method; promotions that began before then are NOT_FOUND.
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
@@ -2282,6 +2307,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		ReplicaServiceCheckPromotionProcedure,
 		svc.CheckPromotion,
 		connect.WithSchema(replicaServiceMethods.ByName("CheckPromotion")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServiceCheckReplicaHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceCheckReplicaProcedure,
+		svc.CheckReplica,
+		connect.WithSchema(replicaServiceMethods.ByName("CheckReplica")),
 		connect.WithHandlerOptions(opts...),
 	)
 	replicaServiceGetPromotionHandler := connect.NewUnaryHandlerSimple(
@@ -2454,6 +2485,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServicePreviewPromotionHandler.ServeHTTP(w, r)
 		case ReplicaServiceCheckPromotionProcedure:
 			replicaServiceCheckPromotionHandler.ServeHTTP(w, r)
+		case ReplicaServiceCheckReplicaProcedure:
+			replicaServiceCheckReplicaHandler.ServeHTTP(w, r)
 		case ReplicaServiceGetPromotionProcedure:
 			replicaServiceGetPromotionHandler.ServeHTTP(w, r)
 		case ReplicaServiceListPromotionsProcedure:
@@ -2537,6 +2570,10 @@ func (UnimplementedReplicaServiceHandler) PreviewPromotion(context.Context, *v1.
 
 func (UnimplementedReplicaServiceHandler) CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.CheckPromotion is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) CheckReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Empty, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.CheckReplica is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error) {
