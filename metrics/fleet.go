@@ -39,8 +39,8 @@ type ShareSample struct {
 	Epoch       uint64
 	// Writers are the hosts that report the share as writable. A healthy share has exactly one.
 	Writers []string
-	// LossBound is the upper bound, in seconds, of the period whose writes the share's last promotion
-	// lost. It is NaN unless that promotion was forced and lost data.
+	// LossBound is the upper bound, in seconds, of the period whose writes the newest of Losses has
+	// lost. It is NaN without one.
 	LossBound float64
 	// Losses is the number of unacknowledged data losses of forced promotions.
 	Losses int
@@ -68,6 +68,8 @@ type ReplicaSample struct {
 	Behind float64
 	// State is one of ReplicaStates.
 	State string
+	// Single marks the replica of a share that is not replicated.
+	Single bool
 	// Lag is in seconds and keeps growing while the agent is silent. It is NaN if unknown.
 	Lag float64
 	// LagBytes and LagSnapshots are NaN when unknown.
@@ -94,6 +96,8 @@ type HostSample struct {
 	// FenceDegraded reports whether the fence class in force is weaker than the one that the host
 	// registered with.
 	FenceDegraded bool
+	// FenceUnknown means that the host does not report.
+	FenceUnknown bool
 	// OtherLife reports whether a clone of the running host, which the leader has refused, is still
 	// sending reports.
 	OtherLife bool
@@ -164,7 +168,7 @@ func (p ProblemSample) emit(of scrape) {
 func (s ShareSample) emit(of scrape) {
 	of.gauge("tarn_share_info", "Always 1; the labels describe the share.", 1, "name", s.Name, "project", s.Project, "primary_host", s.PrimaryHost, "policy", s.Policy, "zone", s.PrimaryZone)
 	of.gauge("tarn_share_epoch", "Fencing epoch; it never falls.", float64(s.Epoch))
-	of.gauge("tarn_failover_data_loss_bound_seconds", "Upper bound of the time whose writes the share's last failover lost; absent if none.", s.LossBound)
+	of.gauge("tarn_failover_data_loss_bound_seconds", "Upper bound of the time whose writes the share's last failover lost; absent if none, and once the loss is acknowledged or disproved.", s.LossBound)
 	of.gauge("tarn_share_served", "1 if clients can reach the share, 0 if not; absent while that is unknown or changing, as during creation or promotion.", s.Served)
 	if s.Losses > 0 {
 		of.gauge("tarn_share_losses", "Unacknowledged data losses of forced promotions; absent if none.", float64(s.Losses))
@@ -207,7 +211,7 @@ func (r ReplicaSample) emit(of scrape) {
 func (h HostSample) emit(of scrape) {
 	of.gauge("tarn_host_up", "1 while the leader receives the host's reports.", boolValue(h.Up), "zone", h.Zone)
 	of.gauge("tarn_host_replicas", "Replicas placed on the host.", float64(h.Replicas))
-	of.gauge("tarn_host_fence_degraded", "1 while the fence class in force is weaker than the one that the host registered with.", boolValue(h.FenceDegraded))
+	of.gauge("tarn_host_fence_degraded", "1 while the fence class in force is weaker than the one that the host registered with; absent while the host does not report.", valueOrNaN(!h.FenceUnknown, boolValue(h.FenceDegraded)))
 	of.gauge("tarn_host_other_life", "1 while a refused clone of the running host sends reports.", boolValue(h.OtherLife))
 }
 

@@ -10,6 +10,9 @@ func (f *Fleet) emitTotals(to scrape) {
 	type key struct{ zone, label string }
 	states, reasons := map[key]int{}, map[key]int{}
 	for _, r := range f.Replicas {
+		if r.Single {
+			continue
+		}
 		if states[key{r.Zone, r.State}]++; r.Reason != "" {
 			reasons[key{r.Zone, r.Reason}]++
 		}

@@ -122,7 +122,7 @@ func TestFleetShowsUnservedSharesAndLeavesOutTheUnknown(t *testing.T) {
 # TYPE tarn_share_primary gauge
 tarn_share_primary{host="h1",share="s"} 1
 tarn_share_primary{host="h2",share="lost"} 0
-# HELP tarn_failover_data_loss_bound_seconds Upper bound of the time whose writes the share's last failover lost; absent if none.
+# HELP tarn_failover_data_loss_bound_seconds Upper bound of the time whose writes the share's last failover lost; absent if none, and once the loss is acknowledged or disproved.
 # TYPE tarn_failover_data_loss_bound_seconds gauge
 tarn_failover_data_loss_bound_seconds{share="lost"} 12
 # HELP tarn_replica_lag_seconds Time since the copy was last known equal to the primary's live data, at the least; grows while its agent is silent; absent until a first copy is there. In a writable share: the age of the oldest write that waits to be healed.

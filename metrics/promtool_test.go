@@ -64,7 +64,7 @@ func TestRulesFireWhenTheyShould(t *testing.T) {
 // Prometheus itself.
 func known(t *testing.T) map[string]bool {
 	t.Helper()
-	names := map[string]bool{"up": true}
+	names := map[string]bool{"up": true, "ALERTS": true}
 	for _, reg := range []prometheus.Gatherer{filled(t), filledAgent(t)} {
 		families, err := reg.Gather()
 		if err != nil {
@@ -101,7 +101,7 @@ func rules(t *testing.T) []rule {
 	return all
 }
 
-var metricName = regexp.MustCompile(`\b(?:\w+:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b`)
+var metricName = regexp.MustCompile(`\b(?:\w+:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b|ALERTS`)
 
 // check reports names in expr that no registry holds.
 func check(t *testing.T, where, expr string, names map[string]bool) {
@@ -125,6 +125,17 @@ func TestRulesUseOnlyOurNames(t *testing.T) {
 	names := known(t)
 	for _, r := range rules(t) {
 		check(t, r.Alert+r.Record, r.Expr, names)
+	}
+}
+
+// An aggregation or a join without the label would let a healthy cluster hide the alerts of another.
+func TestRulesKeepClustersApart(t *testing.T) {
+	mixes := regexp.MustCompile(`\b(by|on) \([^c]|\b(sum|min|max|avg|count|group|topk|scalar|absent) ?\(`)
+	for _, r := range rules(t) {
+		expr := strings.Replace(r.Expr, "or on () vector(0)", "", 1) // for a Prometheus without any cluster
+		if found := mixes.FindString(expr); found != "" {
+			t.Errorf("%s mixes clusters at %q", r.Alert+r.Record, found)
+		}
 	}
 }
 
@@ -190,9 +201,9 @@ func TestDashboardIsNotGreenWithoutALeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	var checks []any
-	for _, p := range board.Panels[5:11] {
+	for _, p := range board.Panels[1:7] {
 		for at, want := range map[string]int{"0m": 0, "1m": -1} {
-			expr := strings.ReplaceAll(p.Targets[0].Expr, "$share", ".*")
+			expr := strings.NewReplacer("$share", ".*", "$cluster", "").Replace(p.Targets[0].Expr)
 			checks = append(checks, map[string]any{"expr": expr, "eval_time": at, "exp_samples": []any{map[string]any{"value": want}}})
 		}
 	}

@@ -44,6 +44,9 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 			if r.Annotations["runbook"] != "tarn runbook "+r.Alert || !anchors[strings.ToLower(r.Alert)] {
 				t.Errorf("alert %s: runbook is %q, which prints no section of docs/operate/alerts.md", r.Alert, r.Annotations["runbook"])
 			}
+			if url := r.Annotations["runbook_url"]; !strings.HasSuffix(url, "/operate/alerts.md#"+strings.ToLower(r.Alert)) {
+				t.Errorf("alert %s: runbook_url is %q", r.Alert, url)
+			}
 		}
 	}
 	if len(alerts) < 20 {

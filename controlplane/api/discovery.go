@@ -21,7 +21,7 @@ type targetGroup struct {
 }
 
 // serveDiscovery answers Prometheus' HTTP service discovery. It calls ListScrapeTargets on the caller's
-// behalf; services must include the gate's checks.
+// behalf; services must include the gate's checks. The query's parameter cluster becomes a label.
 func serveDiscovery(w http.ResponseWriter, r *http.Request, services http.Handler) {
 	if r.Method != http.MethodGet {
 		w.Header().Set("Allow", http.MethodGet)
@@ -39,9 +39,11 @@ func serveDiscovery(w http.ResponseWriter, r *http.Request, services http.Handle
 	groups := []targetGroup{}
 	for _, t := range answer.GetTargets() {
 		// Prometheus ignores empty labels, and drops those that begin with __ after relabeling.
-		groups = append(groups, targetGroup{[]string{t.GetAddress()}, map[string]string{
-			"job": t.GetJob(), "remedy": t.GetRemedy(), "__meta_tarn_name": t.GetName(), "__meta_tarn_zone": t.GetAvailabilityZone(),
-		}})
+		labels := map[string]string{"job": t.GetJob(), "remedy": t.GetRemedy(), "__meta_tarn_name": t.GetName(), "__meta_tarn_zone": t.GetAvailabilityZone()}
+		if cluster := r.URL.Query().Get("cluster"); cluster != "" {
+			labels["cluster"] = cluster
+		}
+		groups = append(groups, targetGroup{[]string{t.GetAddress()}, labels})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(groups)

@@ -4,6 +4,7 @@ package dashboards
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/grafana/grafana-foundation-sdk/go/cog"
@@ -13,13 +14,18 @@ import (
 
 //go:generate go test . -update
 
+// oldestSchema is that of Grafana 11.6, which refuses to convert a newer one.
+const oldestSchema = 41
+
 func boards() []board { return []board{fleet(), share(), host()} }
 
 // board is one dashboard. The others link to it under its name.
 type board struct {
 	file, uid, title, name string
 	pickers                []*dashboard.QueryVariableBuilder
-	rows                   []row
+	// promotions selects the shares whose promotions are marked.
+	promotions string
+	rows       []row
 }
 
 type row struct {
@@ -35,13 +41,15 @@ func (b board) render() ([]byte, error) {
 	//lint:ignore SA1019 the second schema needs Grafana 12
 	out := dashboard.NewDashboardBuilder(b.title)
 	out.Uid(b.uid).Tags([]string{"tarn"}).Refresh("30s").Time("now-1h", "now").Tooltip(dashboard.DashboardCursorSyncCrosshair).
-		WithVariable(dashboard.NewDatasourceVariableBuilder("datasource").Label("Data source").Type("prometheus"))
+		WithVariable(dashboard.NewDatasourceVariableBuilder("datasource").Label("Data source").Type("prometheus")).
+		WithVariable(picker("cluster", "Cluster", `label_values(tarn_process_info, cluster)`)).
+		Annotation(promotions(b.promotions))
 	for _, p := range b.pickers {
 		out.WithVariable(p)
 	}
 	for _, other := range boards() {
 		if other.uid != b.uid {
-			out.Link(inSight{link(other.name, "/d/"+other.uid+"?${datasource:queryparam}").Icon("dashboard").KeepTime(true)})
+			out.Link(inSight{link(other.name, "/d/"+other.uid+"?${datasource:queryparam}&${cluster:queryparam}").Icon("dashboard").KeepTime(true)})
 		}
 	}
 	var id uint32
@@ -57,6 +65,8 @@ func (b board) render() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	built.SchemaVersion = oldestSchema
+	built.Annotations.List[0].Placement = nil // as in inSight
 	text, err := json.MarshalIndent(built, "", " ")
 	return append(text, '\n'), err
 }
@@ -66,10 +76,37 @@ func picker(name, label, query string) *dashboard.QueryVariableBuilder {
 		Refresh(dashboard.VariableRefreshOnTimeRangeChanged).Sort(dashboard.VariableSortAlphabeticalAsc)
 }
 
-// sharePicker shows names, and has ids as its values. A share without a name shows its id.
+// sharePicker shows the names of the shares of the time range, and has ids as its values. So a share stays chosen while no
+// node leads. One without a name shows its id.
 func sharePicker() *dashboard.QueryVariableBuilder {
-	return picker("share", "Share", `query_result(label_replace(label_replace(max by (share, name) (tarn_share_info), "title", "$1", "share", "(.+)"), "title", "$1", "name", "(.+)"))`).
-		Regex(`/title="(?<text>[^"]+)|share="(?<value>[^"]+)/g`)
+	query := `max by (cluster, share, name, project) (tarn_share_info or on (cluster, share) last_over_time(tarn_share_info[$__range]))`
+	query = `label_replace(label_join(` + query + `, "title", "", "share"), "title", "$1", "name", "(.+)")`
+	query = `label_replace(label_join(` + query + `, "title", " (", "title", "project"), "title", "$1)", "title", "(.+)")`
+	query = `max by (key, title) (label_join(` + query + `, "key", "/", "cluster", "share"))`
+	// Grafana gives each series as {key="CLUSTER/ID", title="web (default)"}, and escapes no quote in it.
+	return picker("share", "Share", "query_result("+query+")").Regex(`/^{key="$cluster\/(?<value>[^"\/]+)", ?title="(?<text>.*)"}/`)
+}
+
+// promotions marks the graphs where the active replica of a share has moved to another host.
+func promotions(matchers string) *dashboard.AnnotationQueryBuilder {
+	expr := fmt.Sprintf(`topk(%d, share:tarn_names:info{%s} unless on (share, host) share:tarn_names:info offset $__interval `+
+		`and on (share) share:tarn_names:info offset $__interval)`, maxLines, matchers)
+	return dashboard.NewAnnotationQueryBuilder().Name("Promotions").Datasource(source()).Enable(true).IconColor("purple").
+		Expr(inCluster(expr)).Step("1m").TitleFormat("{{share_name}} is promoted to {{host}}")
+}
+
+// selector matches a metric's name with its matchers.
+var selector = regexp.MustCompile(`\b((?:\w+:tarn|tarn|process)_[a-z0-9_:]+|ALERTS)(?:\{([^}]*)\})?`)
+
+// inCluster limits an expression to the chosen cluster. The id of one share does that already.
+func inCluster(expr string) string {
+	return selector.ReplaceAllStringFunc(expr, func(s string) string {
+		if strings.Contains(s, `share="$share"`) {
+			return s
+		}
+		m := selector.FindStringSubmatch(s)
+		return m[1] + "{" + strings.TrimSuffix(`cluster="$cluster", `+m[2], ", ") + "}"
+	})
 }
 
 func link(title, url string) *dashboard.DashboardLinkBuilder {
@@ -92,7 +129,7 @@ func (b inSight) Build() (dashboard.DashboardLink, error) {
 func dataLinks(from string, labels ...string) (all []cog.Builder[dashboard.DashboardLink]) {
 	for _, label := range labels {
 		if kind := strings.TrimPrefix(label, "primary_"); kind != "" {
-			all = append(all, inSight{link("Open the "+kind, fmt.Sprintf("/d/tarn-%s?var-%[1]s=${%s.%s}&${datasource:queryparam}&${__url_time_range}", kind, from, label))})
+			all = append(all, inSight{link("Open the "+kind, fmt.Sprintf("/d/tarn-%s?var-%[1]s=${%s.%s}&${datasource:queryparam}&${cluster:queryparam}&${__url_time_range}", kind, from, label))})
 		}
 	}
 	return all

@@ -1,20 +1,17 @@
 package dashboards
 
-import "github.com/grafana/grafana-foundation-sdk/go/dashboard"
+import (
+	"fmt"
+
+	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
+)
 
 func fleet() board {
-	return board{file: "tarn.json", uid: "tarn", title: "tarn", name: "Fleet", rows: fleetRows,
+	return board{file: "tarn.json", uid: "tarn", title: "tarn", name: "Fleet", rows: fleetRows, promotions: `share=~"$share"`,
 		pickers: []*dashboard.QueryVariableBuilder{sharePicker().Multi(true).IncludeAll(true).AllValue(".*")}}
 }
 
 var fleetRows = []row{
-	{"What is wrong?", []panel{
-		list{title: "Zones", width: 8, columns: []column{{"zone", "Zone"}, {"state", "State"}, {"Value", "Hosts"}},
-			expr: `label_replace(count by (zone) (max by (host, zone) (tarn_host_up) == 0), "state", "down", "", "") or label_replace(sum by (zone) (max by (host, zone) (tarn_host_up)), "state", "up", "", "")`},
-		list{title: "Problems", help: "tarn check lists them, each with its next command.", width: 16, columns: []column{{"kind", "Kind"}, {"severity", "Severity"}, {"Value", "Count"}},
-			expr: `topk(100, max by (kind, severity) (tarn_problems) > 0 or label_replace(absent(tarn_problems), "kind", "no_leader", "", "") or label_replace(max(tarn_shares_omitted) > 0, "kind", "shares left out by metrics.max_shares", "", ""))`},
-		behind(`share=~"$share"`, "share", "host"),
-	}},
 	{"Is every share where it should be?", []panel{
 		leadersCount("Shares not served, or by two", `count(max by (share) (tarn_share_served) == 0 or sum by (share) (max by (share, host) (tarn_share_primary)) > 1)`),
 		leadersCount("Copies behind", `sum(max by (zone, reason) (tarn_replicas_behind))`),
@@ -26,10 +23,23 @@ var fleetRows = []row{
 			expr: `count(tarn_certificate_expiry_timestamp_seconds - time() < (tarn_certificate_expiry_timestamp_seconds - tarn_certificate_renewal_timestamp_seconds) / 2 and tarn_certificate_expiry_timestamp_seconds - time() < 30 * 86400) or vector(0)`},
 		figure{title: "Leader known", width: 3, colours: zeroIsBad,
 			expr: `max(tarn_raft_leader_known) or vector(0)`},
-		list{title: "Hosts that are down", width: 8, links: []string{"host"}, columns: []column{{"host", "Host"}, {"zone", "Zone"}},
+	}},
+	{"What is wrong?", []panel{
+		list{title: "Problems", help: "tarn check lists them, each with its next command.", width: 8, sortBy: "severity",
+			columns: []column{{"severity", "Severity"}, {"kind", "Kind"}, {"Value", "Count"}},
+			expr: `topk(100, max by (kind, severity) (tarn_problems) > 0 or ` + extraProblem("max("+noLeader+")", "critical", "no_leader") +
+				` or ` + extraProblem(`max(tarn_shares_omitted) > 0`, "warning", "shares left out by metrics.max_shares") + `)`},
+		list{title: "Alerts that fire", help: "tarn runbook ALERT says what to do.", width: 16, sortBy: "severity",
+			columns: []column{{"severity", "Severity"}, {"alertname", "Alert"}, {"host", "Host"}, {"Value", "Count"}},
+			expr:    `topk(100, count by (severity, alertname, host) (ALERTS{alertname=~"Tarn.+", alertstate="firing"}))`},
+		list{title: "Zones", width: 7, ofLeader: true, sortBy: "zone", columns: []column{{"zone", "Zone"}, {"state", "State"}, {"Value", "Hosts down"}},
+			expr: zonesThatAre(zoneDown, `max by (zone) (tarn_host_up) == 0`) + " or on (zone) " + zonesThatAre(zoneHurt, `min by (zone) (tarn_host_up) == 0`) +
+				" or on (zone) " + zonesThatAre(zoneUp, `tarn_host_up`)},
+		list{title: "Hosts that are down", width: 5, ofLeader: true, links: []string{"host"}, columns: []column{{"host", "Host"}, {"zone", "Zone"}},
 			expr: `topk(100, max by (host, zone) (tarn_host_up) == 0)`},
-		list{title: "Shares that are not served", width: 16, links: []string{"share", "host"}, columns: []column{{"share_name", "Share"}, {"host", "Host"}, {"zone", "Zone"}, {"project", "Project"}},
+		list{title: "Shares that are not served", width: 12, ofLeader: true, links: []string{"share", "host"}, columns: []column{{"share_name", "Share"}, {"host", "Host"}, {"zone", "Zone"}, {"project", "Project"}},
 			expr: `topk(100, max by (share, share_name, project, host, zone) (share:tarn_names:info and on (share) tarn_share_served == 0))`},
+		behind(`share=~"$share"`, "share", "host"),
 	}},
 	{"How far behind?", []panel{
 		graph{title: "Lag", help: "Grows while an agent is silent.", unit: "s", width: 12, link: "share", lines: []lines{
@@ -86,7 +96,7 @@ var fleetRows = []row{
 			ofReplicas(`tarn_retention_overdue_snapshots{share=~"$share"}`)}},
 		graph{title: "Divergent copies", help: "Bytes that only they use; tarn replica divergent list.", unit: "bytes", link: "share", lines: []lines{
 			ofShares(`sum by (share) (tarn_diverged_preserved_bytes{share=~"$share"})`)}},
-		graph{title: "Time whose writes the last failover lost, at most", unit: "s", width: 12, link: "share", lines: []lines{
+		graph{title: "Time whose writes the last failover lost, at most", help: untilAcknowledged, unit: "s", width: 12, link: "share", lines: []lines{
 			ofShares(`max by (share) (tarn_failover_data_loss_bound_seconds{share=~"$share"})`)}},
 		graph{title: "Time until certificates end", unit: "s", width: 12, lowest: true, lines: []lines{
 			ofProcesses(`tarn_certificate_expiry_timestamp_seconds - time()`, "{{job}}")}},
@@ -96,4 +106,20 @@ var fleetRows = []row{
 // leadersCount is a count of faults that only the leader knows. Without one it is not 0.
 func leadersCount(title, expr string) figure {
 	return figure{title: title, width: 3, colours: zeroIsGood, words: map[string]string{"-1": "no leader"}, expr: expr + " or 0 * (max(tarn_raft_is_leader) == 1) or vector(-1)"}
+}
+
+const (
+	zoneUp, zoneHurt, zoneDown = "all hosts are up", "some hosts are down", "the whole zone is down"
+
+	untilAcknowledged = "It ends when the loss is acknowledged, or the former host returns without further writes."
+)
+
+// zonesThatAre counts the dead hosts of the zones that meet a condition, and gives them a state.
+func zonesThatAre(state, condition string) string {
+	return fmt.Sprintf(`label_replace(sum by (zone) (1 - max by (host, zone) (tarn_host_up)) and on (zone) %s, "state", %q, "", "")`, condition, state)
+}
+
+// extraProblem is a row of the table of problems that tarn_problems lacks.
+func extraProblem(expr, severity, kind string) string {
+	return fmt.Sprintf(`label_replace(label_replace(%s, "severity", %q, "", ""), "kind", %q, "", "")`, expr, severity, kind)
 }

@@ -3,10 +3,10 @@ package dashboards
 import "github.com/grafana/grafana-foundation-sdk/go/dashboard"
 
 func host() board {
-	return board{file: "host.json", uid: "tarn-host", title: "tarn: host", name: "Host", rows: hostRows,
+	return board{file: "host.json", uid: "tarn-host", title: "tarn: host", name: "Host", rows: hostRows, promotions: `host="$host"`,
 		pickers: []*dashboard.QueryVariableBuilder{
-			picker("host", "Host", `label_values(tarn_host_up, host)`),
-			picker("instance", "Agent", `label_values(tarn_zfs_capability{host="$host"}, instance)`).Hide(dashboard.VariableHideHideVariable),
+			picker("host", "Host", `label_values(host:tarn_names:info{cluster="$cluster"}, host)`),
+			picker("instance", "Agent", `label_values(tarn_zfs_capability{cluster="$cluster", host="$host"}, instance)`).Hide(dashboard.VariableHideHideVariable),
 		}}
 }
 
@@ -27,7 +27,7 @@ var hostRows = []row{
 		behind(`host="$host"`, "share"),
 	}},
 	{"Replicas", []panel{
-		list{title: "Replicas on this host", width: 12, links: []string{"share"}, columns: []column{{"ref", "Replica"}, {"state", "State"}},
+		list{title: "Replicas on this host", width: 12, ofLeader: true, links: []string{"share"}, columns: []column{{"ref", "Replica"}, {"state", "State"}},
 			expr: `max by (replica, state) (tarn_replica_state == 1) * on (replica) group_left (ref, share) topk by (replica) (1, tarn_replica_info{host="$host"})`},
 		graph{title: "Worst lag by RPO", help: "The 20 copies on this host that are furthest behind.", unit: "percentunit", width: 12, link: "share", lines: []lines{
 			{`max by (replica) (replica:tarn_lag_to_rpo:ratio) * on (replica) group_left (ref, share) topk by (replica) (1, tarn_replica_info{host="$host"})`, "{{ref}}"}}},

@@ -3,7 +3,7 @@ package dashboards
 import "github.com/grafana/grafana-foundation-sdk/go/dashboard"
 
 func share() board {
-	return board{file: "share.json", uid: "tarn-share", title: "tarn: share", name: "Share", rows: shareRows,
+	return board{file: "share.json", uid: "tarn-share", title: "tarn: share", name: "Share", rows: shareRows, promotions: `share="$share"`,
 		pickers: []*dashboard.QueryVariableBuilder{sharePicker()}}
 }
 
@@ -31,11 +31,11 @@ var shareRows = []row{
 			ofReplicas(`max by (replica) (tarn_replica_lag_bytes{share="$share"})`)}},
 	}},
 	{"Replicas and promotions", []panel{
-		list{title: "Replicas", width: 8, links: []string{"host"}, columns: []column{{"ref", "Replica"}, {"host", "Host"}, {"state", "State"}},
+		list{title: "Replicas", width: 8, ofLeader: true, links: []string{"host"}, columns: []column{{"ref", "Replica"}, {"host", "Host"}, {"state", "State"}},
 			expr: `max by (replica, state) (tarn_replica_state{share="$share"} == 1) * on (replica) group_left (ref, host) topk by (replica) (1, tarn_replica_info{share="$share"})`},
 		graph{title: "Host that takes writes", unit: "none", link: "host", lines: []lines{
 			{`max by (host) (tarn_share_primary{share="$share"})`, "{{host}}"}}},
-		graph{title: "Time whose writes the last failover lost, at most", unit: "s", lines: []lines{
+		graph{title: "Time whose writes the last failover lost, at most", help: untilAcknowledged, unit: "s", lines: []lines{
 			{`max(tarn_failover_data_loss_bound_seconds{share="$share"}) or 0 * max(tarn_share_info{share="$share"})`, "lost"}}},
 	}},
 	{"Streams", []panel{

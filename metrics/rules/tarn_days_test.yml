@@ -24,6 +24,7 @@ tests:
           - exp_labels: {severity: warning, share: s, replica: dead}
             exp_annotations:
               runbook: tarn runbook TarnRetentionNotRunning
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnretentionnotrunning
               summary: Retention of replica dead does not run
               description: It last looked 20m 0s ago, so that snapshots pile up. `tarn replica show dead` and the agent's log say what fails.
       # The policy's ten hours, a tenth more and two hours are thirteen.
@@ -35,6 +36,7 @@ tests:
           - exp_labels: {severity: warning, share: s, replica: dead}
             exp_annotations:
               runbook: tarn runbook TarnSnapshotsTooOld
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnsnapshotstooold
               summary: Replica dead has snapshots older than its policy
               description: The oldest one is 13h 30m 0s old. `tarn share retention s --dry-run` says why it stays.
       - {eval_time: 5h, alertname: TarnSnapshotsOverdue}
@@ -44,6 +46,7 @@ tests:
           - exp_labels: {severity: info, share: s, replica: dead}
             exp_annotations:
               runbook: tarn runbook TarnSnapshotsOverdue
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnsnapshotsoverdue
               summary: Retention cannot remove 2 snapshots of replica dead
               description: They are held, cloned or in use. `tarn share retention s --dry-run` names who does it.
       - {eval_time: 23h, alertname: TarnDivergentCopyWaits}
@@ -53,5 +56,6 @@ tests:
           - exp_labels: {severity: info, share: s}
             exp_annotations:
               runbook: tarn runbook TarnDivergentCopyWaits
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarndivergentcopywaits
               summary: Share s has had divergent copies for a day
               description: "2 copies take space and keep the snapshots that they parted from. `tarn replica divergent list s` shows them; look at their data, then purge them."

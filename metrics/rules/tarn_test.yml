@@ -20,6 +20,7 @@ tests:
           - exp_labels: {severity: warning, share: s, replica: late}
             exp_annotations:
               runbook: tarn runbook TarnReplicaLagging
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnreplicalagging
               summary: Replica late is behind its RPO
               description: Replica late of share s lags 4.0 times its RPO. `tarn replica show late` says what it waits for.
       - {eval_time: 4m, alertname: TarnRPOMissed}
@@ -29,6 +30,7 @@ tests:
           - exp_labels: {severity: critical, share: s, replica: late}
             exp_annotations:
               runbook: tarn runbook TarnRPOMissed
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnrpomissed
               summary: RPO of share s is missed by far
               description: Losing the primary of share s now would lose 6.0 times what its type promises. `tarn replica show late` says what its copy waits for.
 
@@ -67,6 +69,7 @@ tests:
           - exp_labels: {severity: critical, share: two}
             exp_annotations:
               runbook: tarn runbook TarnTwoPrimaries
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarntwoprimaries
               summary: Share two is writable on 2 hosts
               description: The first law is broken. Stop clients of all but the owner, whom `tarn share show two` names, and report a bug.
       - {eval_time: 1m30s, alertname: TarnNoPrimary}
@@ -76,6 +79,7 @@ tests:
           - exp_labels: {severity: critical, share: none}
             exp_annotations:
               runbook: tarn runbook TarnNoPrimary
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnnoprimary
               summary: Nobody accepts writes for share none
               description: The owner's host is down or suspended, or a promotion is stuck. `tarn share show none` says what it waits for.
 
@@ -95,6 +99,7 @@ tests:
           - exp_labels: {severity: critical, share: lost}
             exp_annotations:
               runbook: tarn runbook TarnShareNotServed
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnsharenotserved
               summary: Clients do not reach share lost
               description: "`tarn status` says why, and what to do; `tarn share show lost` has the details."
       - {eval_time: 4m, alertname: TarnNoPrimary}
@@ -105,6 +110,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               runbook: tarn runbook TarnHostRefused
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnhostrefused
               summary: 2 agents cannot register
               description: The control plane refuses them. `tarn host list` shows them, `tarn status` says why.
 
@@ -123,6 +129,7 @@ tests:
           - exp_labels: {severity: warning, share: s, replica: r}
             exp_annotations:
               runbook: tarn runbook TarnTransferStalled
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarntransferstalled
               summary: Stream of replica r moves no bytes
               description: No byte for 15m 0s. `tarn replica show r` says from where it comes.
 
@@ -139,8 +146,9 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               runbook: tarn runbook TarnNoLeader
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnnoleader
               summary: The control plane has no leader
-              description: Shares are served until their leases end, then suspended. Bring back a majority of the control-plane nodes.
+              description: Prometheus reaches no node that knows one. Hosts go on serving where that is safe, but nothing fails over. `tarn status` names the next command; on two servers that may be `tarn takeover`.
   - name: nothing scraped at all
     interval: 15s
     input_series: []
@@ -170,14 +178,16 @@ tests:
           - exp_labels: {severity: critical, host: h1, zone: az1, primary_host: h1}
             exp_annotations:
               runbook: tarn runbook TarnHostDown
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnhostdown
               summary: Storage host h1 in zone az1 is down
-              description: The leader has not heard from its agent. If it does not come back, `tarn host failover h1 --dry-run` says what can take over.
+              description: The leader has not heard from its agent. `tarn status` says whether its shares can be taken over, and how.
       - eval_time: 10m
         alertname: TarnPoolNearlyFull
         exp_alerts:
           - exp_labels: {severity: warning, host: h1, pool: p, zone: az1}
             exp_annotations:
               runbook: tarn runbook TarnPoolNearlyFull
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnpoolnearlyfull
               summary: Pool p on h1 is nearly full
               description: Replication stops when a pool is full. Add space, or move replicas to other hosts; `tarn pool list` shows where there is room.
       - eval_time: 5m
@@ -186,6 +196,7 @@ tests:
           - exp_labels: {severity: critical, host: h2, pool: p, zone: az2}
             exp_annotations:
               runbook: tarn runbook TarnPoolUnhealthy
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnpoolunhealthy
               summary: Pool p on h2 is not ONLINE
               description: "`zpool status p` on that host says why."
       - eval_time: 5m
@@ -194,6 +205,7 @@ tests:
           - exp_labels: {severity: warning, job: tarn-agent, instance: h1}
             exp_annotations:
               runbook: tarn runbook TarnProcessDown
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnprocessdown
               summary: tarn-agent on h1 cannot be scraped
               description: The process is gone or its admin listener is unreachable.
 
@@ -216,13 +228,18 @@ tests:
         alertname: TarnReplicationFailing
         exp_alerts:
           - exp_labels: {severity: warning, share: s, replica: r}
-            exp_annotations: {runbook: tarn runbook TarnReplicationFailing, summary: Replication of r fails again and again, description: 3 steps failed in a row. `tarn replica show r` has the reason.}
+            exp_annotations:
+              runbook: tarn runbook TarnReplicationFailing
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnreplicationfailing
+              summary: Replication of r fails again and again
+              description: 3 steps failed in a row. `tarn replica show r` has the reason.
       - eval_time: 6m
         alertname: TarnReplicaError
         exp_alerts:
           - exp_labels: {severity: critical, share: s, replica: r}
             exp_annotations:
               runbook: tarn runbook TarnReplicaError
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnreplicaerror
               summary: Replica r is in error
               description: The agent does not get on by itself. `tarn replica show r` has the reason.
       - eval_time: 20m
@@ -231,6 +248,7 @@ tests:
           - exp_labels: {severity: warning, share: s}
             exp_annotations:
               runbook: tarn runbook TarnDivergence
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarndivergence
               summary: Share s has a divergent copy
               description: "A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
       - {eval_time: 9m, alertname: TarnEpochFell}
@@ -240,6 +258,7 @@ tests:
           - exp_labels: {severity: critical, share: s}
             exp_annotations:
               runbook: tarn runbook TarnEpochFell
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnepochfell
               summary: Fencing epoch of share s fell
               description: State was restored from an old control-plane backup. Fence every host of the share before going on.
       - eval_time: 2m
@@ -248,6 +267,7 @@ tests:
           - exp_labels: {severity: critical, instance: h1}
             exp_annotations:
               runbook: tarn runbook TarnDeadmanDown
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarndeadmandown
               summary: Nothing enforces the lease on h1
               description: The helper that unmounts at the end of the lease is gone while shares are served.
       - eval_time: 70m
@@ -256,6 +276,7 @@ tests:
           - exp_labels: {severity: info, pool: p}
             exp_annotations:
               runbook: tarn runbook TarnOrphanDatasets
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnorphandatasets
               summary: Pool p holds datasets that nobody asked for
               description: 1 datasets carry tarn's properties but are assigned to no replica here. They are unmounted and never destroyed by tarn; `tarn host orphans list` shows them.
 
@@ -280,6 +301,7 @@ tests:
           - exp_labels: {severity: warning, host: h1}
             exp_annotations:
               runbook: tarn runbook TarnFenceDegraded
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnfencedegraded
               summary: The end of leases is enforced less well than configured on h1
               description: "`tarn host show h1` says what is wrong: a watchdog, packet filter or helper is out of order. With class none a lost host is not failed over from."
       - {eval_time: 3m, alertname: TarnTwoLivesOfAHost}
@@ -289,6 +311,7 @@ tests:
           - exp_labels: {severity: critical, host: h1}
             exp_annotations:
               runbook: tarn runbook TarnTwoLivesOfAHost
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarntwolivesofahost
               summary: A copy of the running host h1 runs beside it
               description: Both may have written, each to its own disks, until the copy's lease ended. It serves nothing now. Which of the two has the data that you want?
       - eval_time: 5m
@@ -297,6 +320,7 @@ tests:
           - exp_labels: {severity: critical, instance: a, result: failed}
             exp_annotations:
               runbook: tarn runbook TarnStonithFailing
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnstonithfailing
               summary: A lost storage host could not be switched off
               description: A failover waits for it. `tarn share show` and the leader's log say what the command answered; make sure by hand that the host is off and promote with --attest-host-is-down.
       - eval_time: 5m
@@ -305,6 +329,7 @@ tests:
           - exp_labels: {severity: critical, share: s}
             exp_annotations:
               runbook: tarn runbook TarnAutoFailoverBlocked
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnautofailoverblocked
               summary: Share s cannot fail over by itself
               description: Its host is gone and its type asks for automatic failover. `tarn share show s` and `tarn message list` say what is in the way; an operator can promote by hand.
       - {eval_time: 1m, alertname: TarnUnknownReplicas}
@@ -314,6 +339,7 @@ tests:
           - exp_labels: {severity: critical, share: u}
             exp_annotations:
               runbook: tarn runbook TarnUnknownReplicas
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnunknownreplicas
               summary: Nobody may write share u until somebody decides about a replica
               description: The restored state does not know 2 replicas with newer data. `tarn replica unknown list` shows them; adopt or dismiss each.
       - {eval_time: 12m, alertname: TarnUnknownReplicas}
@@ -323,6 +349,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, kind: automatic}
             exp_annotations:
               runbook: tarn runbook TarnAutomaticFailover
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnautomaticfailover
               summary: Shares failed over by themselves
               description: "`tarn message list` names them. What the lost host alone had is set aside when it returns."
 
@@ -341,6 +368,7 @@ tests:
           - exp_labels: {severity: warning, reason: address}
             exp_annotations:
               runbook: tarn runbook TarnGossipRefused
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarngossiprefused
               summary: Somebody with the gossip key is kept out of the ring (address)
               description: It is no member of the cluster, or has a member's name at another address. The logs of the ring's members say where it is. Nothing is decided by gossip.
       - {eval_time: 50m, alertname: TarnGossipRotationStuck}
@@ -350,6 +378,7 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               runbook: tarn runbook TarnGossipRotationStuck
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarngossiprotationstuck
               summary: The rotation of the gossip key does not end
               description: The old key is still understood. `tarn operator gossip show` says which member has not confirmed.
 
@@ -365,6 +394,7 @@ tests:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
               runbook: tarn runbook TarnSnapshotInstallsRepeat
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnsnapshotinstallsrepeat
               summary: Control-plane node b is sent snapshots again and again
               description: It does not catch up with the log. Either the leader forgets entries faster than this node takes snapshots, or its log conflicts with the leader's.
 
@@ -392,6 +422,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               runbook: tarn runbook TarnRaftLogShort
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnraftlogshort
               summary: The leader's log reaches back 8m 20s only
               description: A control-plane node that is away for longer, as for an upgrade, does not catch up from the log and takes a snapshot of the whole state.
       - {eval_time: 50m, alertname: TarnRaftLogFileSparse}
@@ -401,6 +432,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               runbook: tarn runbook TarnRaftLogFileSparse
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnraftlogfilesparse
               summary: "The log's file of control-plane node a has 300k free pages"
               description: A page has 4 KiB on most machines. The file never shrinks, and a node reads all of it when it starts.
 
@@ -416,6 +448,7 @@ tests:
           - exp_labels: {severity: critical, share: s, replica: r}
             exp_annotations:
               runbook: tarn runbook TarnPrimaryRolledBack
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnprimaryrolledback
               summary: The primary of share s is older than its copy r
               description: Somebody has rolled it back, or destroyed its snapshots. As soon as the share is written again, what only the copy has is put aside.
       - {eval_time: 5m, alertname: TarnPrimaryRolledBack}
@@ -442,6 +475,7 @@ tests:
           - exp_labels: {severity: warning, share: s, share_name: web}
             exp_annotations:
               runbook: tarn runbook TarnDivergence
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarndivergence
               summary: Share web has a divergent copy
               description: "A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
       - {eval_time: 170m, alertname: TarnDivergence}
@@ -451,6 +485,7 @@ tests:
           - exp_labels: {severity: warning, job: tarn-control, instance: a, kind: automatic}
             exp_annotations:
               runbook: tarn runbook TarnAutomaticFailover
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnautomaticfailover
               summary: Shares failed over by themselves
               description: "`tarn message list` names them. What the lost host alone had is set aside when it returns."
       - eval_time: 102m
@@ -459,6 +494,7 @@ tests:
           - exp_labels: {severity: critical, job: tarn-control, instance: a, result: failed}
             exp_annotations:
               runbook: tarn runbook TarnStonithFailing
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnstonithfailing
               summary: A lost storage host could not be switched off
               description: A failover waits for it. `tarn share show` and the leader's log say what the command answered; make sure by hand that the host is off and promote with --attest-host-is-down.
       - eval_time: 5m
@@ -467,6 +503,7 @@ tests:
           - exp_labels: {severity: warning, share: s, replica: r, host: h2, ref: web/az2, share_name: web}
             exp_annotations:
               runbook: tarn runbook TarnReplicationFailing
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnreplicationfailing
               summary: Replication of web/az2 fails again and again
               description: 3 steps failed in a row. `tarn replica show r` has the reason.
       - {eval_time: 99m, alertname: TarnWritesLost}
@@ -476,6 +513,7 @@ tests:
           - exp_labels: {severity: warning, share: s, share_name: web}
             exp_annotations:
               runbook: tarn runbook TarnWritesLost
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnwriteslost
               summary: A forced promotion lost writes of share web
               description: "`tarn share show s` says which, and where they still are; `tarn share acknowledge-loss s` that somebody has seen it."
       - {eval_time: 130m, alertname: TarnWritesLost}
@@ -495,6 +533,7 @@ tests:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               runbook: tarn runbook TarnCertificateEnds
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarncertificateends
               summary: A certificate of b ends in 59d 21h 40m 0s
               description: It was to be renewed before. From then on nobody talks to the process; its log says why the renewal fails.
       - eval_time: 160m
@@ -503,11 +542,13 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               runbook: tarn runbook TarnCertificateEnds
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarncertificateends
               summary: A certificate of a ends in 20m 0s
               description: It was to be renewed before. From then on nobody talks to the process; its log says why the renewal fails.
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               runbook: tarn runbook TarnCertificateEnds
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarncertificateends
               summary: A certificate of b ends in 59d 21h 20m 0s
               description: It was to be renewed before. From then on nobody talks to the process; its log says why the renewal fails.
 
@@ -525,6 +566,7 @@ tests:
           - exp_labels: {severity: warning, kind: no_copy}
             exp_annotations:
               runbook: tarn runbook TarnProblem
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnproblem
               summary: 2 problems of the kind no_copy
               description: "`tarn check` lists them, each with its next command. `tarn runbook no_copy` says more."
 
@@ -548,6 +590,7 @@ tests:
           - exp_labels: {severity: critical, zone: az1}
             exp_annotations:
               runbook: tarn runbook TarnZoneDown
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnzonedown
               summary: Zone az1 is down
               description: None of its hosts reports. `tarn status` counts the shares that are not served, and names the next command.
     promql_expr_test:
@@ -556,6 +599,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="TarnReplicationFailing",share_name="web",project="p",host="h5",zone="half",primary_host="h1"}', value: 1}
           - {labels: '{alertname="TarnProcessDown",host="h1",zone="az1"}', value: 1}
+          - {labels: '{alertname="TarnShareHostSilent",share_name="web",project="p",host="h1",zone="az1",primary_host="h1"}', value: 1}
           - {labels: '{alertname="TarnHostDown",host="h1",zone="az1",primary_host="h1"}', value: 1}
 
   - name: a problem has a cause only if dead hosts explain all of its kind
@@ -584,6 +628,7 @@ tests:
           - exp_labels: {severity: critical, instance: h1}
             exp_annotations:
               runbook: tarn runbook TarnFenceFailed
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnfencefailed
               summary: h1 could not stop a share at the end of its lease
               description: "It may take writes beside the share's next host. `tarn check` and the host's log name the dataset."
       - eval_time: 25m
@@ -592,6 +637,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               runbook: tarn runbook TarnFenceFailed
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnfencefailed
               summary: A host could not stop a share at the end of its lease
               description: "It may take writes beside the share's next host. `tarn check` and the host's log name the dataset."
       - {eval_time: 35m, alertname: TarnFenceFailed}
@@ -602,11 +648,13 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               runbook: tarn runbook TarnFilesOutvoted
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnfilesoutvoted
               summary: A heal has taken files out of a writable share
               description: "They may have the only copy of some writes. `tarn check` says where they are."
   - name: hosts without a leader
     interval: 1m
     input_series:
+      - {series: 'tarn_process_info{instance="h1",host="s1"}', values: '1x4'}
       - {series: 'tarn_without_leader_seconds{instance="h1"}', values: '0 30 90 150 0'}
       - {series: 'tarn_active_shares{instance="h1",right="pledges"}', values: '0 2 2 2 0'}
       - {series: 'tarn_active_shares{instance="h1",right="none"}', values: '0x4'}
@@ -618,9 +666,31 @@ tests:
       - eval_time: 3m
         alertname: TarnHostWithoutLeader
         exp_alerts:
-          - exp_labels: {severity: critical, instance: h1}
+          - exp_labels: {severity: critical, instance: h1, host: s1}
             exp_annotations:
               runbook: tarn runbook TarnHostWithoutLeader
-              summary: h1 reaches no leader, and has stopped 0 of its shares
-              description: "The others are served while their copies answer. `tarn status` on the host lists them, and says when its certificate ends."
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnhostwithoutleader
+              summary: s1 reaches no leader
+              description: "It serves a share only while its copies answer. `tarn status` on the host lists them, and says when its certificate ends."
       - {eval_time: 4m, alertname: TarnHostWithoutLeader}
+  - name: a pool that fills up is foreseen; a slow one, a roomy one and a former leader's trend are not
+    interval: 1m
+    input_series:
+      - {series: 'tarn_pool_free_bytes{host="h1",pool="fast"}', values: '3000-2x70'}
+      - {series: 'tarn_pool_size_bytes{host="h1",pool="fast"}', values: '10000x70'}
+      - {series: 'tarn_pool_free_bytes{host="h1",pool="slow"}', values: '3000-0.5x70'}
+      - {series: 'tarn_pool_size_bytes{host="h1",pool="slow"}', values: '10000x70'}
+      - {series: 'tarn_pool_free_bytes{host="h1",pool="slow",instance="former"}', values: '3000-50x3 stale'}
+      - {series: 'tarn_pool_free_bytes{host="h1",pool="roomy"}', values: '9000-20x70'}
+      - {series: 'tarn_pool_size_bytes{host="h1",pool="roomy"}', values: '10000x70'}
+    alert_rule_test:
+      - {eval_time: 50m, alertname: TarnPoolFillsUp}
+      - eval_time: 65m
+        alertname: TarnPoolFillsUp
+        exp_alerts:
+          - exp_labels: {severity: warning, host: h1, pool: fast}
+            exp_annotations:
+              runbook: tarn runbook TarnPoolFillsUp
+              runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnpoolfillsup
+              summary: Pool fast on h1 will be full within two days
+              description: That is the trend of the last six hours. Add space, or move replicas to other hosts; `tarn pool list` shows where there is room.

@@ -19,12 +19,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
+// clusterLabel is the name of the cluster in Prometheus.
+const clusterLabel = "main"
+
 // scrapeConfig returns the output of `tarn prometheus`, after running the command in its comment. The
 // manual must show the same configuration.
 func (c *cluster) scrapeConfig(dir string) string {
 	c.t.Helper()
 	token := filepath.Join(dir, "tarn.token")
-	printed := c.tarn("prometheus", "--token-file", token)
+	printed := c.tarn("prometheus", "--cluster", clusterLabel, "--token-file", token)
 	create := regexp.MustCompile(`(?m)^# +tarn (user create .*)$`).FindStringSubmatch(printed.stdout)
 	if printed.code != 0 || create == nil {
 		c.t.Fatalf("tarn prometheus: %+v", printed)
@@ -47,7 +50,7 @@ func (c *cluster) panelExpressions(t *testing.T, share, host string) (all []expr
 	if err != nil || len(files) < 3 {
 		t.Fatalf("dashboards %v: %v", files, err)
 	}
-	chosen := strings.NewReplacer("$share", share, "$host", host, "$instance", agent.Admin(), "$__range", "10m", "$__interval", "1s")
+	chosen := strings.NewReplacer("$cluster", clusterLabel, "$share", share, "$host", host, "$instance", agent.Admin(), "$__range", "10m", "$__interval", "1s")
 	for _, file := range files {
 		var board struct {
 			Templating struct {

@@ -218,13 +218,22 @@ type prometheus struct {
 // prometheus starts one with tarn's rules. With the address of an Alertmanager, the rules' waits are shortened.
 func (c *cluster) prometheus(t *testing.T, alertmanager string) *prometheus {
 	t.Helper()
+	if alertmanager == "" {
+		return c.prometheusWith(t, "")
+	}
+	return c.prometheusWith(t, "alerting: {alertmanagers: [{static_configs: [{targets: ['"+alertmanager+"']}]}]}\n")
+}
+
+// prometheusWith adds lines to the configuration. If there are any, the rules' waits are shortened.
+func (c *cluster) prometheusWith(t *testing.T, more string) *prometheus {
+	t.Helper()
 	dir := t.TempDir()
 	// The same rules and targets, looked at often enough for a test.
 	rules := regexp.MustCompile(`interval: \w+`).ReplaceAllString(readText(t, "../../metrics/rules/tarn.rules.yml"), "interval: 1s")
 	config := "global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}\nrule_files: [tarn.rules.yml]\n" +
 		strings.ReplaceAll(c.scrapeConfig(dir), "- url:", "- refresh_interval: 5s\n        url:")
-	if alertmanager != "" {
-		rules, config = hastened(rules), strings.Replace(config, "1s", "3s", 2)+"alerting: {alertmanagers: [{static_configs: [{targets: ['"+alertmanager+"']}]}]}\n"
+	if more != "" {
+		rules, config = hastened(rules), strings.Replace(config, "1s", "3s", 2)+more
 	}
 	writeFile(t, filepath.Join(dir, "tarn.rules.yml"), rules)
 	writeFile(t, filepath.Join(dir, "prometheus.yml"), config)

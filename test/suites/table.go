@@ -11,9 +11,10 @@ const (
 	e2eOfGate     = "TestReleased|TestManageOnRealPools"
 	packageOfGate = "TestPackageContents|TestFreshMachine"
 
-	// The tests of test/e2e that need root or the sources, those of the suite alerts, and those that use other people's clients.
+	// The tests of test/e2e that need root or the sources, those of the suites alerts and dashboards, and those that use other people's clients.
 	e2eOfRoot    = "TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade|TestUpgradeDropsSavedRights"
 	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestSilencedHostHidesNoShare|TestWhyCopiesAreBehind"
+	e2eOfGrafana = "TestDashboardsInGrafana"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.
@@ -60,11 +61,12 @@ var suites = []suite{
 	{name: "sim-release", fresh: true, steps: []step{{packages: "./test/sim", flags: "-timeout 2h", args: "-seeds 2000 -trees 200"}}},
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
-		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts, env: e2e, flags: asNobody},
+		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts + "|" + e2eOfGrafana, env: e2e, flags: asNobody},
 		step{name: "demo", command: "test/demo"},
 		step{name: "demo-kept", command: "test/demo STORAGE=zfs KEEP=1"},
 		step{name: "demo-nobody", command: "test/as-nobody bin/tarn demo"}),
 	onHost("alerts", step{packages: "./test/e2e", run: e2eOfAlerts, env: e2e, flags: asNobody}),
+	onHost("dashboards", step{packages: "./test/e2e", run: e2eOfGrafana, env: e2e}),
 	{name: "clients", installs: []string{"test", "clients"}, steps: []step{
 		{name: "manila", packages: "./test/e2e", run: e2eOfClients, env: e2e, flags: asNobody},
 		{name: "browser", packages: "./test/browser", env: e2e},
@@ -99,6 +101,7 @@ var suites = []suite{
 	servers("writable", "TestWritablePowerCuts"),
 	servers("disk", "TestDiskAlone"),
 	servers("encryption", "TestEncryptedPools"),
+	servers("kubernetes", "TestKubernetes"),
 	servers("instant", "TestOneInstant"),
 	{name: "random", fresh: true, steps: []step{
 		{name: "properties", packages: seeded, short: true, env: "RAPID_CHECKS=500", flags: "-p 3 -parallel 4"},
@@ -151,7 +154,7 @@ var risks = []risk{
 	{"backups", "kernel-backup chaos-backup", "agent/offsite agent/privsep cmd/tarn/past"},
 	{"API, commands, formats", "e2e race", "cmd controlplane internal proto raftfsm"},
 	{"packages, playbooks", "ansible ports", "deploy/ansible deploy/package"},
-	{"metrics, alerts", "alerts e2e", "metrics"},
+	{"metrics, alerts", "alerts dashboards e2e", "metrics"},
 	{"Manila, pages", "clients race", "controlplane/identityv3 controlplane/manila controlplane/web"},
 	{"addresses", "addresses kernel-addresses servers-clients", "agent/endpoint agent/netns"},
 	{"writable shares", "writable schedules kernel-writable", "agent/gluster agent/mirror"},

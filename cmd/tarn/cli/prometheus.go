@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/url"
 
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -10,12 +11,14 @@ import (
 
 type prometheusCmd struct {
 	TokenFile string `help:"Path of Prometheus' token on its machine. The authority's certificate is expected in FILE.ca.pem." default:"/etc/prometheus/tarn.token" placeholder:"FILE"`
+	Cluster   string `help:"Value of the label cluster, by which alerts and dashboards tell clusters apart. By default the last eight characters of the cluster's id." placeholder:"NAME"`
 }
 
 const scrapeHeader = `# Create the token and the certificate, and let Prometheus read them:
 #   tarn user create prometheus --role reader --for-project %s --ttl 8760h --token-file %s
 scrape_configs:
-  - job_name: tarn
+  - job_name: %q
+    honor_labels: true
     http_sd_configs:
 `
 
@@ -34,9 +37,13 @@ func (c *prometheusCmd) Run(ctx context.Context, a *app, api *client.Client) err
 	if a.Output != "table" {
 		return a.PrintMachine(a.stdout, answer)
 	}
-	fmt.Fprintf(a.stdout, scrapeHeader, client.MonitoringProject, shellWord(c.TokenFile))
+	name, err := c.clusterName(ctx, api)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.stdout, scrapeHeader, client.MonitoringProject, shellWord(c.TokenFile), "tarn-"+name)
 	for _, node := range answer.GetNodeAddresses() {
-		fmt.Fprintf(a.stdout, scrapeSource, "https://"+node+client.DiscoveryPath, c.TokenFile, c.TokenFile+".ca.pem")
+		fmt.Fprintf(a.stdout, scrapeSource, "https://"+node+client.DiscoveryPath+"?cluster="+url.QueryEscape(name), c.TokenFile, c.TokenFile+".ca.pem")
 	}
 	for _, t := range answer.GetTargets() {
 		if t.GetRemedy() != "" {
@@ -44,4 +51,13 @@ func (c *prometheusCmd) Run(ctx context.Context, a *app, api *client.Client) err
 		}
 	}
 	return nil
+}
+
+func (c *prometheusCmd) clusterName(ctx context.Context, api *client.Client) (string, error) {
+	if c.Cluster != "" {
+		return c.Cluster, nil
+	}
+	status, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
+	id := status.GetClusterId()
+	return id[max(0, len(id)-8):], err
 }
