@@ -24,6 +24,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/netns"
+	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -83,7 +84,7 @@ type Config struct {
 
 // Root holds the endpoint directories of all agents of a machine. Shares are mounted below it, so it
 // must not be a directory that a package or a service manager empties.
-const Root = "/run/tarn-endpoints"
+const Root = mounts.EndpointRoot
 
 // DirOf returns the endpoint directory of the agent or helper that uses dataDir.
 func DirOf(dataDir string) string {

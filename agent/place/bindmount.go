@@ -68,14 +68,14 @@ func (m replicaMounts) has(dir string) bool {
 }
 
 // madeByHand returns the bind mounts beside a mounted dataset, without the copies that propagation has made of any of
-// its mounts. Those come and go by themselves.
+// its mounts, and without that of its service address. Those come and go by themselves.
 func (m replicaMounts) madeByHand(table mounts.Table) (all []mounts.Mount) {
 	if !m.isMounted() {
 		return nil
 	}
 	for _, mount := range m.others {
 		isCopy := func(first mounts.Mount) bool { return table.CoverSame(first, mount) }
-		if !isCopy(m.own) && !slices.ContainsFunc(all, isCopy) && !strings.HasSuffix(mount.Root, "//deleted") {
+		if !mount.IsOfEndpoint() && !isCopy(m.own) && !slices.ContainsFunc(all, isCopy) && !strings.HasSuffix(mount.Root, "//deleted") {
 			all = append(all, mount)
 		}
 	}

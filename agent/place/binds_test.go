@@ -268,3 +268,13 @@ func TestPlainBindMountOfABootShowsNoMember(t *testing.T) {
 	r.tend(ForgetBinds)
 	must(t, unix.Unmount(dir, 0))
 }
+
+func TestMountOfAServiceAddressIsNobodysBindMount(t *testing.T) {
+	own := mounts.Mount{ID: "2", Parent: "1", Root: "/", Dir: "/tank/media"}
+	offered := mounts.Mount{ID: "3", Parent: "1", Root: "/", Dir: mounts.EndpointRoot + "/a/addresses/r/tmpfs/media"}
+	byHand := mounts.Mount{ID: "4", Parent: "1", Root: "/", Dir: "/export/media"}
+	table := mounts.Table{{ID: "1", Root: "/", Dir: "/"}, own, offered, byHand}
+	if got := (replicaMounts{own: own, others: table[2:]}).madeByHand(table); len(got) != 1 || got[0] != byHand {
+		t.Errorf("recorded: %v", got)
+	}
+}

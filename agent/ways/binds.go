@@ -12,7 +12,7 @@ import (
 )
 
 // binds returns the mounts of the wanted datasets beside their own. It leaves out those that a bind mount of the
-// dataset above them has brought along.
+// dataset above them has brought along, and those of service addresses.
 func (m pathMap) binds(table mounts.Table) (all []*tarnv1.BindMount) {
 	isBind := map[string]bool{} // by the id of the mount
 	for _, mount := range table {
@@ -20,7 +20,7 @@ func (m pathMap) binds(table mounts.Table) (all []*tarnv1.BindMount) {
 		isBind[mount.ID] = m.wanted(name) && m.datasets[name].Mountpoint != "" && mount.Dir != m.datasets[name].Mountpoint
 	}
 	for _, mount := range table {
-		if isBind[mount.ID] && !isBind[mount.Parent] {
+		if isBind[mount.ID] && !isBind[mount.Parent] && !mount.IsOfEndpoint() {
 			home := m.datasets[mount.Source].Mountpoint
 			own, _ := table.At(home)
 			options := strings.Join(table.BindOptions(mount, own), ",")

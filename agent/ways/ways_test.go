@@ -26,6 +26,7 @@ const mountinfo = `1 0 8:1 / / rw - ext4 /dev/sda1 rw
 8 1 0:42 /iso /mnt/iso rw - zfs tank/srv/vm rw
 9 3 0:44 / /tank/srv/.zfs/snapshot/a ro - zfs tank/srv@a ro
 10 1 0:45 / /home/ann/fake rw - fuse.zfs tank/srv rw,user_id=1000
+11 1 0:41 / /run/tarn-endpoints/a/addresses/r/tmpfs/srv rw - zfs tank/srv rw
 `
 
 func tree() []Dataset {

@@ -24,6 +24,12 @@ type Mount struct {
 	Super      string // the options of the file system
 }
 
+// EndpointRoot is the directory below which tarn mounts shares for the NFS servers of their service addresses.
+const EndpointRoot = "/run/tarn-endpoints"
+
+// IsOfEndpoint reports whether tarn itself has made the mount, for a service address.
+func (m Mount) IsOfEndpoint() bool { return strings.HasPrefix(m.Dir, EndpointRoot+"/") }
+
 // Table lists mounts in the kernel's order. It may be shared and must not be modified.
 type Table []Mount
 
