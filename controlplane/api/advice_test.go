@@ -88,8 +88,8 @@ var situations = map[string]struct {
 		s.markDown(owner.GetHostId())
 	}},
 	"no copy":          {"NO_COPY", "tarn replica create docs", func(s *server) { s.addSingleShare("one", "two") }},
-	"no copy, no host": {"NO_COPY", "No host or quota", func(s *server) { s.addSingleShare("one") }},
-	"no copy, no quota": {"NO_COPY", "No host or quota", func(s *server) {
+	"no copy, no host": {"NO_COPY", "would be refused", func(s *server) { s.addSingleShare("one") }},
+	"no copy, no quota": {"NO_COPY", "would be refused", func(s *server) {
 		s.addSingleShare("one", "two")
 		s.mustRun("quota set default --share-replicas 1")
 	}},

@@ -163,8 +163,7 @@ func bodyOf(m *tarnv1.Notification) string {
 	}
 	describe := func(prefix string, p *tarnv1.Problem) {
 		severity := strings.ToLower(strings.TrimPrefix(p.GetSeverity().String(), "SEVERITY_"))
-		next, _ := display.Command(p)
-		fmt.Fprintf(&b, "%s%s: %s\n  next: %s\n  help: tarn runbook %s\n\n", prefix, severity, p.GetText(), next, kindName(p))
+		fmt.Fprintf(&b, "%s%s: %s\n  next: %s\n  help: tarn runbook %s\n\n", prefix, severity, p.GetText(), display.Command(p), kindName(p))
 	}
 	for _, p := range m.GetBegan() {
 		describe("", p)

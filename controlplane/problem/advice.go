@@ -152,7 +152,7 @@ func (t *tally) remedyOfNoCopy(s *tarnv1.Share, owner *tarnv1.Replica) (advice, 
 		command = "tarn share show " + s.GetId()
 		return "It can get one only when it is available; see `" + command + "`", command
 	case t.Actions.CreateReplica(s) != nil:
-		return "No host or quota has room for one; see `" + noPlaceRunbook + "`", noPlaceRunbook
+		return "A new one would be refused now; see `" + noPlaceRunbook + "`", noPlaceRunbook
 	}
 	command = "tarn replica create " + s.GetId() + " --wait"
 	return "Run `" + command + "`", command

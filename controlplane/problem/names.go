@@ -32,7 +32,11 @@ func (t *tally) shareRef(s *tarnv1.Share) string {
 
 // replicaRef is shareRef for a replica.
 func (t *tally) replicaRef(s *tarnv1.Share, r *tarnv1.Replica) string {
-	return display.ReplicaRef(t.shareRef(s), r, t.View.ReplicasOfShare(s.GetId()), t.Who.IsOperator())
+	ref := display.ReplicaRef(t.shareRef(s), r, t.View.ReplicasOfShare(s.GetId()), t.Who.IsOperator())
+	if t.names()[ref] > 0 { // `tarn promote` would take the share of that name
+		return r.GetId()
+	}
+	return ref
 }
 
 // snapshotRef is shareRef for a snapshot.

@@ -257,8 +257,7 @@ func (v *visit) problems() (all []problemRow) {
 		if v.Stale && p == v.NoLeader() {
 			continue
 		}
-		out := problemRow{Problem: p, Mark: mark{warning, "warning"}}
-		out.Next, _ = display.Command(p)
+		out := problemRow{Problem: p, Next: display.Command(p), Mark: mark{warning, "warning"}}
 		if p.GetSeverity() == tarnv1.Severity_SEVERITY_CRITICAL {
 			out.Mark = mark{critical, "critical"}
 		}

@@ -83,16 +83,16 @@ func ReplicaRef(share string, r *tarnv1.Replica, all []*tarnv1.Replica, seesHost
 }
 
 // Command returns the command of a problem as people read it. If its sentence has that command, with names for the ids,
-// it returns that form and true.
-func Command(p *tarnv1.Problem) (command string, inSentence bool) {
+// it returns that form.
+func Command(p *tarnv1.Problem) string {
 	words := strings.Fields(p.GetCommand())
 	same := func(said, word string) bool { return said == word || isID(word) }
 	for i, span := range strings.Split(p.GetText(), "`") {
 		if i%2 == 1 && slices.EqualFunc(strings.Fields(span), words, same) {
-			return span, true
+			return span
 		}
 	}
-	return p.GetCommand(), false
+	return p.GetCommand()
 }
 
 // Words returns an enum's name as words, such as "host down".
@@ -105,6 +105,9 @@ var predicates = strings.Fields("is are was must may cannot has needs does takes
 
 // Refusal returns a violated rule as a sentence. subject names its field, and is left out if the rule does not need it.
 func Refusal(subject, rule string) string {
+	if subject == "access to" {
+		subject = "the client"
+	}
 	if first, _, _ := strings.Cut(rule, " "); slices.Contains(predicates, strings.TrimSuffix(first, ":")) {
 		return subject + " " + rule
 	}

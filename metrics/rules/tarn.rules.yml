@@ -354,7 +354,7 @@ groups:
       # Cluster
       - alert: TarnNoLeader
         # Long enough for the nodes to start and for each to be scraped once.
-        expr: (max by (cluster) (tarn_raft_leader_known) or 0 * group by (cluster) (up{job=~"tarn.*"}) or on () vector(0)) == 0
+        expr: (max by (cluster) (tarn_raft_leader_known) or 0 * group by (cluster) (up{job="tarn-controlplane"}) or on () vector(0)) == 0
         for: 2m
         labels: {severity: critical}
         annotations:

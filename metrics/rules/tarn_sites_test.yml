@@ -17,6 +17,7 @@ tests:
       - {series: 'tarn_share_primary{cluster="ill",instance="b",share="s",host="s2"}', values: '1x10'}
       - {series: 'tarn_raft_leader_known{cluster="leaderless",instance="c"}', values: '0x10'}
       - {series: 'up{cluster="dark",job="tarn-controlplane",instance="d"}', values: '0x10'}
+      - {series: 'up{job="tarn-node-exporter",instance="e"}', values: '1x10'}
     promql_expr_test:
       - expr: count by (cluster, alertname) (ALERTS{alertstate="firing"})
         eval_time: 8m

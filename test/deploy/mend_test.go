@@ -15,7 +15,7 @@ func rottenDisk(s *site) {
 	s1.refuses("tarn replica mend t/s1#usb", "no known damage")
 	s1.sh("printf XXXXXXXX | dd of=/var/usb bs=1 seek=$(grep -abom1 ROTTING-BLOCK /var/usb | cut -d: -f1) conv=notrunc,fsync; zpool scrub usb")
 	later := recoversPastDamage(s1)
-	s.says(s1.sh(strings.TrimSpace(s1.until("tarn status | grep -o 'tarn replica mend [0-9a-f-]*'"))+" --timeout 3m 2>&1"), "sent anew: t/books.")
+	s.says(s1.sh(strings.TrimSpace(s1.until("tarn status | grep -o 'tarn replica mend [a-z0-9/#-]*'"))+" --timeout 3m 2>&1"), "sent anew: t/books.")
 	s1.until("tarn status | grep 'no replica is affected'")
 	s.says(s1.sh("tarn history t 2>&1"), "that no replica has")
 	s1.sh("tarn file restore /usb/t/books/f --to /var/tmp; cmp /var/tmp/f /tank/t/books/f; zfs list usb/t/books/sub; tarn file restore /tank/t/books/g --to /var/tmp --at " + at + "; grep old /var/tmp/g")

@@ -106,7 +106,7 @@ func (s *site) rotate(s1, box *server) {
 	box.types("tarn pool eject usb1")
 	s1.until("tarn pool list | grep -i 'usb1.*unavail' && tarn check")
 	box.sh("zpool import -d /var usb1")
-	s1.sh("tarn replica delete $(tarn replica list --share home | awk '/usb1/ { print $1 }') --wait")
+	s1.sh("tarn replica delete home/box#usb1 --wait")
 	s1.until("tarn status | grep 'box holds back orders to destroy data: the deletion of the copy'")
 	box.refuses("tarn offsite release /tank/none", "has no copy of share")
 	box.types("tarn offsite release")

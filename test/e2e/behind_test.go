@@ -19,6 +19,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"tarn/cmd/tarn/dev"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // copied creates a share on one host, and a copy on another unless that is "". It returns the share's directory.
@@ -108,7 +110,9 @@ func TestWhyCopiesAreBehind(t *testing.T) {
 		}
 		for _, row := range rows {
 			reason, shown := row["reason"], c.must("replica", "show", row["replica"])
-			if row["share_name"] != reason || row["host"]+" "+row["zone"] != want[reason] || !regexp.MustCompile(`why behind +`+reason+`: `).MatchString(shown) {
+			number := tarnv1.LagReason_value["LAG_REASON_"+strings.ToUpper(reason)]
+			words := display.LagReason(&tarnv1.Replica{Observed: &tarnv1.ReplicaObservation{LagReason: tarnv1.LagReason(number)}})
+			if row["share_name"] != reason || row["host"]+" "+row["zone"] != want[reason] || words == "" || !regexp.MustCompile(`why behind +`+regexp.QuoteMeta(words)).MatchString(shown) {
 				return fmt.Errorf("a row is %v, of:\n%s", row, shown)
 			}
 		}

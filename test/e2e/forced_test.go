@@ -157,7 +157,7 @@ func (f *failover) promote() {
 	if s.code != 0 {
 		f.t.Fatalf("exit code %d", s.code)
 	}
-	for _, want := range []string{"active under epoch 2", "kept: everything up to", "lost: the writes after that", "lost snapshot: " + f.doomed} {
+	for _, want := range []string{"promotion: complete after", "kept: everything up to", "lost: the writes after that", "lost snapshot: doomed"} {
 		if !strings.Contains(s.stderr, want) {
 			f.t.Errorf("does not say %q", want)
 		}

@@ -84,7 +84,7 @@ func (s *site) mendsALockedCopy() {
 	s.until(s1, "tarn status | grep 'zfs load-key'")
 	s.says(s.sh(s1, "! tarn promote home --yes"), "cannot read")
 	s.says(s.sh(s2, "! tarn doctor; echo some-words | zfs load-key tank/safe"), "cannot read")
-	s.sh(s1, s.until(s1, "tarn status | grep -o 'tarn replica mend [0-9a-f-]*'"))
+	s.sh(s1, s.until(s1, "tarn status | grep -o 'tarn replica mend [a-z0-9/#-]*'"))
 	s.until(s1, "tarn status | grep 'no replica is affected'")
 	s.says(s.sh(s1, "tarn history safe; tarn replica divergent purge safe --reason rotten --yes --wait"), "were put aside")
 	s.sh(s2, "zpool scrub -w tank; zpool scrub -w tank")

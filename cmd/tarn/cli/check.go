@@ -71,7 +71,7 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 	case a.Output != "table":
 		err = a.PrintMachine(a.stdout, s)
 	case !a.Quiet || v != checkOK:
-		printCheck(a.stdout, v, s)
+		printCheck(a, a.stdout, v, s)
 	}
 	if err != nil {
 		return a.reportUnknown(err)
@@ -120,25 +120,23 @@ func verdictOf(s *tarnv1.ClusterStatus) verdict {
 	return checkOK
 }
 
-func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
+func printCheck(a *app, w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 	summary := fmt.Sprintf("%s, worst lag %s", command.Plural(int(s.GetShares()), "share"), command.ShortDuration(s.GetWorstLag().AsDuration()))
 	if lag := s.GetWorstOffsiteLag(); lag != nil {
 		summary += ", of off-site and local copies " + command.ShortDuration(lag.AsDuration())
 	}
 	if len(s.GetProblems()) > 0 {
-		summary = pluginText(s.GetProblems()[0])
+		summary = pluginText(a.inScope(s.GetProblems()[0]))
 	}
 	fmt.Fprintf(w, "TARN %s - %s | critical=%d;;0;0 warning=%d;0;;0 shares=%d;;;0 not_served=%d;;0;0 without_copy=%d;;;0 missed_rpo=%d;0;;0 worst_lag=%.3fs;;;0 hosts_down=%d;;0;0\n",
 		v.String(), summary, display.Problems(s, tarnv1.Severity_SEVERITY_CRITICAL), display.Problems(s, tarnv1.Severity_SEVERITY_WARNING), s.GetShares(), s.GetSharesNotServed(),
 		s.GetSharesWithoutCopy(), s.GetMissedRpo(), s.GetWorstLag().AsDuration().Seconds(), s.GetHostsDown())
 	for _, p := range s.GetProblemDetails() {
-		fmt.Fprintf(w, "%s %s: %s\n", enumText(p.GetSeverity()), enumText(p.GetKind()), pluginText(p.GetText()))
-		if next, said := display.Command(p); !said {
-			fmt.Fprintf(w, "  next: %s\n", pluginText(next))
-		}
+		next := strings.Trim(a.inScope("`"+display.Command(p)+"`"), "`")
+		fmt.Fprintf(w, "%s %s: %s\n  next: %s\n", enumText(p.GetSeverity()), enumText(p.GetKind()), pluginText(a.inScope(p.GetText())), pluginText(next))
 	}
 	for _, text := range s.GetProblems()[len(s.GetProblemDetails()):] {
-		fmt.Fprintln(w, pluginText(text))
+		fmt.Fprintln(w, pluginText(a.inScope(text)))
 	}
 }
 

@@ -211,7 +211,7 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	if c.Revert != 0 {
-		return usage("--revert needs a share or group, not a GUID").next("`tarn share list` shows their names and ids")
+		return usage("--revert needs a share or group, not a GUID").next("`tarn share list` shows their names")
 	}
 	d, err := api.Replicas.GetDivergentCopy(ctx, &tarnv1.GetDivergentCopyRequest{Guid: guid, HostId: hostID, MaxWait: c.wait()})
 	if connect.CodeOf(err) == connect.CodeDeadlineExceeded && c.Yes {

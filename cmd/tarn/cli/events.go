@@ -59,7 +59,7 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 		req.AfterIndex = answer.GetIndex()
 		if c.Follow {
 			req.MaxWait = durationpb.New(pollEvents)
-			if err := a.printEvents(answer.GetEvents(), last); err != nil {
+			if err := a.printEvents(ctx, answer.GetEvents(), last); err != nil {
 				return err
 			}
 			continue
@@ -72,7 +72,7 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 
 // printEvents prints each event as a self-contained line or YAML document. In table format it skips an
 // event whose text equals the previous text for the same record; last holds those texts by id.
-func (a *app) printEvents(list []*tarnv1.Event, last map[string]string) error {
+func (a *app) printEvents(ctx context.Context, list []*tarnv1.Event, last map[string]string) error {
 	for _, e := range list {
 		text := command.Sentence(display.Event(e))
 		switch {
@@ -90,7 +90,7 @@ func (a *app) printEvents(list []*tarnv1.Event, last map[string]string) error {
 				return err
 			}
 		case last[e.GetId()] != text:
-			fmt.Fprintf(a.stdout, "%s  %-8s  %s  %s\n", stampText(e.GetAt()), e.GetType(), e.GetId(), text)
+			fmt.Fprintf(a.stdout, "%s  %-8s  %s  %s\n", stampText(e.GetAt()), e.GetType(), a.names().Ref(ctx, e.GetId()), a.named(text))
 			last[e.GetId()] = text
 		}
 	}

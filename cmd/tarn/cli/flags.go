@@ -27,7 +27,7 @@ func (a *app) checkFlags(args []string) error {
 
 func (a *app) warnOfIneffective(flag *kong.Flag) {
 	if flag.Tag.Has("audit") && a.Because != "" && a.Because != flag.Target.String() {
-		a.Warn("the reason is given twice; that of --because counts")
+		a.Warn("the reason is given twice; the audit log gets that of --because")
 	}
 	if other := flag.Tag.Get("with"); other != "" && !a.isOn(other) {
 		a.warnOfUnused(flag.Name, "--"+other)
@@ -47,6 +47,13 @@ func (a *app) givenFlags() (flags []*kong.Flag) {
 // given reports whether the command line has the flag with this name.
 func (a *app) given(name string) bool {
 	return slices.ContainsFunc(a.givenFlags(), func(f *kong.Flag) bool { return f.Name == name })
+}
+
+// isNarrowed reports whether the command has an argument, or a flag of its own that may be a filter.
+func (a *app) isNarrowed() bool {
+	return a.parsed != nil && slices.ContainsFunc(a.parsed.Path, func(p *kong.Path) bool {
+		return p.Positional != nil || slices.Contains(a.parsed.Selected().Flags, p.Flag) && !slices.Contains([]string{"stale", "watch"}, p.Flag.Name)
+	})
 }
 
 // flagNamed returns the command's flag with this name or alias, as in --type, or "" if it has none.

@@ -41,7 +41,10 @@ func (o *obstacles) news(ctx context.Context, a *app) (lines []string) {
 	defer cancel()
 	status, _ := (&statusCmd{}).fetchStatus(ctx, a.api) // the command's own calls report an error
 	o.looked = time.Now()
-	return o.among(status.GetProblemDetails())
+	for _, line := range o.among(status.GetProblemDetails()) {
+		lines = append(lines, a.inScope(line))
+	}
+	return lines
 }
 
 func (o *obstacles) among(all []*tarnv1.Problem) (lines []string) {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -26,7 +27,9 @@ type view[T proto.Message] struct {
 	id   func(T) string
 	list []column[T]
 	// key has the heads of the columns by which commands find a record. Where they suffice, a list has no column ID.
-	key    []string
+	key []string
+	// shared means that records outside of a list can have the same key.
+	shared bool
 	detail []column[T]
 	// adapt, if set, changes the rows of detail for one record.
 	adapt func(T, []column[T]) []column[T]
@@ -44,7 +47,7 @@ func (v view[T]) printList(a *app, w io.Writer, items []T) error {
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	cols := withNames(a, v.list, items)
-	if len(v.key) > 0 && !a.listsAllProjects() && tellsApart(cols, v.key, items) {
+	if len(v.key) > 0 && tellsApart(cols, v.key, items) && v.areFoundByName(a, items) {
 		cols = slices.DeleteFunc(cols, func(c column[T]) bool { return c.head == "ID" })
 	}
 	fmt.Fprintln(tw, strings.Join(heads(cols), "\t"))
@@ -54,8 +57,17 @@ func (v view[T]) printList(a *app, w io.Writer, items []T) error {
 	return tw.Flush()
 }
 
-// listsAllProjects reports whether a list may have records whose names commands do not look up.
-func (a *app) listsAllProjects() bool { return a.parsed != nil && a.given("all-projects") }
+// maxLookups is the most records of a list whose names are looked up.
+const maxLookups = 50
+
+// areFoundByName reports whether the names in a list lead to its records. A filter may have hidden others with those names.
+func (v view[T]) areFoundByName(a *app, items []T) bool {
+	if !v.shared || !a.isNarrowed() {
+		return true
+	}
+	lacksName := func(item T) bool { return a.names().Ref(context.Background(), v.id(item)) == v.id(item) }
+	return len(items) <= maxLookups && !slices.ContainsFunc(items, lacksName)
+}
 
 // tellsApart reports whether the columns with the given heads name each item in full, and no two alike.
 func tellsApart[T any](cols []column[T], heads []string, items []T) bool {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -141,8 +142,29 @@ func (a *app) named(sentence string) string {
 	if a.api == nil || a.Output != "table" {
 		return sentence
 	}
-	return a.names().Sentence(context.Background(), sentence)
+	return a.inScope(a.names().Sentence(context.Background(), sentence))
 }
+
+// inScope adds --config and --project to the commands in a sentence, if they were given as flags. Without them, a name
+// could be that of another cluster's or project's share.
+func (a *app) inScope(sentence string) string {
+	var flags string
+	if a.parsed != nil && a.given("config") {
+		flags += " --config " + shellWord(a.Config)
+	}
+	if a.parsed != nil && a.given("project") {
+		flags += " --project " + shellWord(a.Project)
+	}
+	return commandSpan.ReplaceAllStringFunc(sentence, func(span string) string {
+		if strings.Contains(span, " --project ") || strings.Contains(span, " --config ") {
+			return span
+		}
+		return "`tarn" + flags + strings.TrimPrefix(span, "`tarn")
+	})
+}
+
+// commandSpan matches the commands in a sentence that can name a project's record.
+var commandSpan = regexp.MustCompile("`tarn (share|share-network|replica|snapshot|access|group|promote|history|file|message) [^`]*`")
 
 func (a *app) names() *refs.Namer {
 	a.namer = cmp.Or(a.namer, refs.New(a.api))

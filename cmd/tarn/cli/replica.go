@@ -34,7 +34,7 @@ type replicaCmd struct {
 
 var replicaView = view[*tarnv1.Replica]{
 	id:  (*tarnv1.Replica).GetId,
-	key: []string{"SHARE", "ZONE", "HOST"},
+	key: []string{"SHARE", "ZONE", "HOST"}, shared: true,
 	list: []column[*tarnv1.Replica]{
 		{"ID", (*tarnv1.Replica).GetId},
 		{"SHARE", (*tarnv1.Replica).GetShareId},

@@ -209,7 +209,7 @@ func (a *app) replica(ctx context.Context, ref string) (*tarnv1.Replica, error) 
 	switch slash {
 	case -1:
 		return nil, usage("replica %q is neither an id nor SHARE/ZONE, SHARE/HOST or SHARE/active", ref).
-			next("`tarn replica list` shows the ids")
+			next("`tarn replica list` shows the shares and hosts")
 	case 0, len(ref) - 1:
 		return nil, usage("replica %q: one side of the slash is empty", ref).next(unsetHint)
 	}

@@ -37,8 +37,8 @@ type shareCmd struct {
 }
 
 var shareView = view[*tarnv1.Share]{
-	id:    (*tarnv1.Share).GetId,
-	key:   []string{"NAME"},
+	id:  (*tarnv1.Share).GetId,
+	key: []string{"NAME"}, shared: true,
 	adapt: mirrorRows,
 	list: []column[*tarnv1.Share]{
 		{"ID", (*tarnv1.Share).GetId},
@@ -182,7 +182,7 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 		}
 	}
 	err = shareView.printDone(a, s, "share "+nameOf(s)+doneText(isAvailable(s), "created"), "Size", "Host", "Mount with")
-	a.advise("`tarn access allow %s ADDRESS` lets NFS clients in", shellWord(command.Printable(nameOf(s))))
+	a.advise("`tarn access allow %s ADDRESS` lets NFS clients in", s.GetId())
 	return err
 }
 

@@ -24,7 +24,7 @@ type shareNetworkCmd struct {
 
 var shareNetworkView = view[*tarnv1.ShareNetwork]{
 	id:  (*tarnv1.ShareNetwork).GetId,
-	key: []string{"NAME"},
+	key: []string{"NAME"}, shared: true,
 	list: []column[*tarnv1.ShareNetwork]{
 		{"ID", (*tarnv1.ShareNetwork).GetId},
 		{"NAME", truncated((*tarnv1.ShareNetwork).GetName)},

@@ -24,7 +24,7 @@ type snapshotCmd struct {
 
 var snapshotView = view[*tarnv1.Snapshot]{
 	id:  (*tarnv1.Snapshot).GetId,
-	key: []string{"NAME"},
+	key: []string{"NAME"}, shared: true,
 	list: []column[*tarnv1.Snapshot]{
 		{"ID", (*tarnv1.Snapshot).GetId},
 		{"NAME", truncated((*tarnv1.Snapshot).GetName)},

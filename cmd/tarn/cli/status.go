@@ -80,7 +80,7 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 		printVersions(w, s.GetRaftServers(), a.knownHosts(ctx))
 	}
 	for _, p := range s.GetProblems() {
-		fmt.Fprintf(w, "problem   %s\n", command.Sentence(p))
+		fmt.Fprintf(w, "problem   %s\n", command.Sentence(a.inScope(p)))
 	}
 	if !machines {
 		return nil
