@@ -25,7 +25,7 @@ type block struct{ section, kind, text string }
 // test/deploy runs the kinds "sh host" and "sh send".
 func runbooks(t *testing.T) []block {
 	t.Helper()
-	return parseBlocks(t, strings.Join(docs.Runbooks(), "\n"), "sh", "sh host", "sh restore", "sh send")
+	return parseBlocks(t, strings.Join(docs.Runbooks(), "\n"), "sh", "sh host", "sh restore", "sh send", "yaml") // the last is another tool's configuration
 }
 
 // blocks reads every block of a page, whose kinds are all known.
@@ -305,7 +305,7 @@ func (o *operator) restored() {
 		o.t.Fatal(err)
 	}
 	o.eventually(90*time.Second, "the promotion is found", func(context.Context) error {
-		if s := o.tarn("share", "show", "web"); s.code != 0 || !strings.Contains(s.stdout, o.copy.GetId()+" in zone "+next) || !strings.Contains(s.stdout, "promote that one with --force") {
+		if s := o.tarn("share", "show", "web"); s.code != 0 || !strings.Contains(s.stdout, "web/"+o.agentOf(o.copy)+" in zone "+next) || !strings.Contains(s.stdout, "promote that one with --force") {
 			return errors.New(s.stdout + s.stderr)
 		}
 		return nil
