@@ -219,9 +219,17 @@ func (tx *txn) checkLeftBehind(m *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	case c.GetConsent().GetMaxLoss() != nil:
 		return refuseFor(cause.NeedsConsent, "max_loss", "it has no copy on %s, so all its data would stay behind; promote without --max-loss", r.GetHost())
 	}
-	for other := range tx.s.replicasOf(m.GetId()) {
+	if other := tx.s.PresentCopy(m); other != nil {
+		return refuseFor(cause.WouldLoseData, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
+	}
+	return nil
+}
+
+// PresentCopy returns a complete copy of a member that keeps a forced promotion from leaving that member behind, or nil.
+func (s *state) PresentCopy(m *tarnv1.Share) *tarnv1.Replica {
+	for other := range s.replicasOf(m.GetId()) {
 		if HasData(other) && !MayBeAway(other) && other.GetId() != m.GetFencing().GetOwnerReplicaId() {
-			return refuseFor(cause.WouldLoseData, "id", "it has no copy on %s, but one on %s: promote the group there, or delete that copy first", r.GetHost(), other.GetHost())
+			return other
 		}
 	}
 	return nil

@@ -48,7 +48,7 @@ type sourceChecks struct {
 }
 
 var (
-	errSourceMissing = errors.New("the dataset is missing: `tarn recover` brings it back from a copy")
+	errSourceMissing = errors.New("the dataset is missing: `tarn recover NAME --from HOST` brings it back from a copy")
 	errSourceRole    = errors.New("the source of a backup takes no other role")
 )
 

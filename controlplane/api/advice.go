@@ -1,9 +1,12 @@
 package api
 
 import (
+	"errors"
+
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
 	"tarn/controlplane/problem"
+	"tarn/controlplane/reconcile"
 	"tarn/controlplane/workflow"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -37,6 +40,10 @@ func (a adviser) Mend(r *tarnv1.Replica) error {
 
 // Force implements problem.Actions.
 func (a adviser) Force(replicaID string) error {
+	target, _ := a.view.Replica(replicaID)
+	if obstacle := reconcile.Foresee(a.Policy, a.view, a.heard(), target).Obstacle; obstacle != "" { // as in the preview
+		return errors.New(obstacle)
+	}
 	req := &tarnv1.PromoteReplicaRequest{Id: replicaID, Force: true, Consent: &tarnv1.Consent{Reason: "advice"}}
 	return (&replicas{core: a.core}).tryPromotion(a.view, anOperator, req)
 }

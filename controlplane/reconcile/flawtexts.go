@@ -78,8 +78,11 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 	case flaw == flawNoInstant && r.hasOtherShape(s, rep):
 		text.why = "it does not have " + strings.Join(r.offInstant(s, rep), ", ") + " as at its newest round, which tarn:one_instant asks for"
 	case flaw == flawLacksMember:
-		text.why = fmt.Sprintf("member %q has no copy there", r.uncopied(s, rep).GetName())
-		text.remedy = "`tarn promote " + rep.GetId() + " --force --reason WHY` goes without it"
+		member := r.uncopied(s, rep)
+		text.why, text.remedy = fmt.Sprintf("member %q has no copy there", member.GetName()), "promote the group where that member has one"
+		if r.view.PresentCopy(member) == nil {
+			text.remedy = "`tarn promote " + rep.GetId() + " --force --reason WHY` goes without it"
+		}
 	case flaw == flawLacksReachableSnapshot:
 		for _, lost := range s.lostSnapshots(report) {
 			if lost.GetReplicated() && r.replicaHolding(s, lost) != "" {

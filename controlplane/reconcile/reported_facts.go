@@ -163,7 +163,7 @@ func (r *round) finishRevert(s *shareFacts) {
 	case raftfsm.IsMember(s.Share) && s.lacksDataset(report) && r.view.CommandVersion() >= raftfsm.Version9: // or it would never leave its group
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
 		r.reportFailure(s, shareResource(s), actionRevert,
-			"The revert of this member was cancelled: its dataset is missing. `tarn recover` gets it from a copy.")
+			"The revert of this member was cancelled: its dataset is missing. `tarn recover NAME --from HOST` gets it from a copy.")
 		return
 	case !report.GetReady() || report.GetObservedEpoch() != s.fencing.GetEpoch():
 		return

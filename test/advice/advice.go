@@ -100,9 +100,10 @@ func verbOf(args []string) (*kong.Node, error) {
 	return node, nil
 }
 
-// IsRefusal reports whether a command has ended with a refusal. A failover that leaves only some shares behind is none, and
-// neither is the lack of an answer.
+// IsRefusal reports whether a command has ended with a refusal. A failover that leaves only some shares behind is none, nor
+// is a takeover that gives the cluster a leader, or the lack of an answer.
 func IsRefusal(code int, output string) bool {
-	isPartial := code == command.ExitRefused && strings.Contains(output, "Force takes over") && strings.Contains(output, "would not be taken over")
+	helps := strings.Contains(output, "Force takes over") || strings.Contains(output, "the control plane would go on without")
+	isPartial := code == command.ExitRefused && helps && strings.Contains(output, "would not be taken over")
 	return !slices.Contains([]int{command.ExitOK, command.ExitUnavailable, command.ExitInterrupted}, code) && !isPartial
 }

@@ -23,7 +23,7 @@ func TestShowOfAWritableShareNamesQuorumAndLocks(t *testing.T) {
 	}
 	for _, want := range []string{
 		"when at least 2 have it", "replica c is being filled", "waits for replica b to heal",
-		"assigned to replica a", "hold among the clients that mount the service address",
+		"assigned to replica a (zone az1)", "hold among the clients that mount the service address",
 	} {
 		if !strings.Contains(shown.String(), want) {
 			t.Errorf("%q is missing from:\n%s", want, &shown)

@@ -159,7 +159,7 @@ func (a *app) inScope(sentence string) string {
 		if strings.Contains(span, " --project ") || strings.Contains(span, " --config ") {
 			return span
 		}
-		return "`tarn" + flags + strings.TrimPrefix(span, "`tarn")
+		return strings.TrimSuffix(span, "`") + flags + "`"
 	})
 }
 

@@ -31,11 +31,13 @@ func writerText(s *tarnv1.Share) string {
 	return text + writeStateText(right)
 }
 
+// ownerText names a share's owner, with its zone if the response has it.
 func ownerText(f *tarnv1.Fencing) string {
-	if host := f.GetRight().GetHost(); host != "" {
-		return "the replica on " + host
+	text := "replica " + cmp.Or(f.GetRight().GetReplicaId(), f.GetOwnerReplicaId())
+	if zone := f.GetRight().GetAvailabilityZone(); zone != "" {
+		text += " (zone " + zone + ")"
 	}
-	return "replica " + cmp.Or(f.GetRight().GetReplicaId(), f.GetOwnerReplicaId())
+	return text
 }
 
 // isUnsettled reports whether a share's owner is in doubt after a restore of the control plane: a host
