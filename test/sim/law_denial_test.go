@@ -68,7 +68,7 @@ func (o *oracle) checkClients() {
 	}
 	for _, m := range o.mounts {
 		l, group := o.ledgerOf(m.share), o.shareWith(o.groupOf(m.share))
-		isEnding := isStopped(group) || o.shareWith(m.share).GetFencing().GetEpoch() != m.epoch
+		isEnding := isStopped(group) || group.GetStatus() == tarnv1.Status_STATUS_DELETING || o.shareWith(m.share).GetFencing().GetEpoch() != m.epoch
 		isAdmitted := o.service.hosts[m.machine].admittedBoot == m.machine.boots
 		if l.writer != m || time.Since(l.servedSince) < exportTime(group) || isEnding || !isAdmitted {
 			continue
