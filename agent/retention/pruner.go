@@ -31,8 +31,10 @@ const (
 	refusedFor = 10 * time.Minute
 	// busyFor replaces refusedFor if the snapshot was only busy.
 	busyFor = 30 * time.Second
-	// spareFor is how long Spare protects a snapshot that a user is about to revert to, or with which a new copy begins.
+	// spareFor is how long Spare protects a snapshot that a user is about to revert to.
 	spareFor = 5 * time.Minute
+	// spareBaseFor is how long SpareBase protects one. It is short, since the snapshot may keep deleted files.
+	spareBaseFor = time.Minute
 	// holdsAge is how long the holds of a snapshot count as unchanged while their number is.
 	holdsAge = time.Hour
 	// clonesAge is the maximum age of the view from which clones are read.
@@ -182,10 +184,17 @@ func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen *inventory
 
 // Spare keeps a snapshot for some minutes, in which an assignment or a hold for it may arrive. It returns false if the
 // snapshot is being destroyed.
-func (p *Pruner) Spare(guid zfs.GUID) bool {
+func (p *Pruner) Spare(guid zfs.GUID) bool { return p.spare(guid, time.Now().Add(spareFor)) }
+
+// SpareBase is Spare for the snapshot with which a new copy begins.
+func (p *Pruner) SpareBase(guid zfs.GUID) bool { return p.spare(guid, time.Now().Add(spareBaseFor)) }
+
+func (p *Pruner) spare(guid zfs.GUID, until time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.spared[guid] = time.Now().Add(spareFor)
+	if until.After(p.spared[guid]) {
+		p.spared[guid] = until
+	}
 	_, late := p.doomed.Find(guid)
 	return !late
 }

@@ -232,6 +232,7 @@ func secondPool(s *site) {
 	s1.sh("rm /var/tank")
 	s1.pools()
 	s1.until("tarn pool list | grep 'tank.*FAULTED'")
+	s1.until("tarn check | grep 'tarn promote photos/s1#usb --force'") // the leader counts the host as up again
 	s1.types("tarn promote photos --to s1#usb --force --reason 'tank is lost'")
 	s1.sh("tarn group promote users --to s1#usb --force --reason 'tank is lost' --wait")
 	s.says(s1.sh("cat /usb/photos/file /usb/users/ann/file; touch /usb/photos/new /usb/users/ann/new"), "photos\nlater\nusers/ann\nlater")
