@@ -113,7 +113,7 @@ func (w *Worker) noticeLostHead(f facts) {
 // rollbackReport returns the error report for a secondary whose source was rolled back.
 func (w *Worker) rollbackReport() *tarnv1.ReplicaError {
 	way := fmt.Sprintf("To go on from them: `tarn promote %s --force --reason 'mistaken rollback'`", cmp.Or(w.s.a.GetGroupReplicaId(), w.cfg.ReplicaID))
-	if w.s.kind() != "" {
+	if offsite := w.s.a.GetOffsite(); w.s.kind() != "" || offsite != nil && !offsite.GetLocal() { // it is never promoted
 		way = fmt.Sprintf("To get them back: `tarn recover %s --from HOST`, with this copy's host", w.cfg.ShareID)
 	}
 	return &tarnv1.ReplicaError{

@@ -175,7 +175,15 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, report *ta
 		t.addProblem(f, "%s had an error, and is catching up. See `tarn replica show %s`.", t.replicaText(s, r), t.replicaRef(s, r))
 		return
 	}
-	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(cmp.Or(e.GetMessage(), "its host has given no cause")), t.replicaRef(s, r))
+	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(t.causeOf(r, e)), t.replicaRef(s, r))
+}
+
+// causeOf returns the message of a replica's error, unless that advises a mend which would be refused.
+func (t *tally) causeOf(r *tarnv1.Replica, e *tarnv1.ReplicaError) string {
+	if top, _ := t.View.Replica(t.View.Promotable(r)); e.GetNeedsFullStream() && t.Actions.Mend(top) != nil {
+		return "it can receive no increment, and cannot be sent anew now"
+	}
+	return cmp.Or(e.GetMessage(), "its host has given no cause")
 }
 
 func isCatchingUp(report *tarnv1.ReplicaReport) bool {

@@ -141,3 +141,27 @@ func TestEvacuationLetsACopyWithoutABaseBeMended(t *testing.T) {
 		2s evacuate s1
 	`)
 }
+
+func TestNoMendIsAdvisedWhileItsSourceIsDown(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s2 readable manual
+		0s copy a s1
+		0s calm
+		0s off s1
+		30s zrepl s2
+		5s boot s1
+		30s off s2
+		1m wait
+	`)
+}
+
+func TestNoPromotionOfAnOffsiteCopyIsAdvisedAfterARollback(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true}, `
+		0s share a s2 dr manual
+		0s copy a box
+		0s calm
+		0s pause-writes a
+		0s roll-back s2 15s
+		1m12s wait
+	`)
+}
