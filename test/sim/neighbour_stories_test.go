@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"testing"
+	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -143,15 +144,12 @@ func TestEvacuationLetsACopyWithoutABaseBeMended(t *testing.T) {
 }
 
 func TestNoMendIsAdvisedWhileItsSourceIsDown(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+	replay(t, 15000403, cluster{Shape: threeNodes, Hosts: 2, Offsite: true, ShortHold: true, FirstCopy: 20 * time.Second}, `
 		0s share a s2 readable manual
 		0s copy a s1
-		0s calm
-		0s off s1
-		30s zrepl s2
-		5s boot s1
-		30s off s2
-		1m wait
+		2.63s zrepl s2
+		1m43.26s off s2
+		55s wait
 	`)
 }
 
