@@ -176,6 +176,7 @@ func TestOnlyTheActiveReplicaGivesUpHistory(t *testing.T) {
 	c, a, b := pair(t)
 	keepOnCopy(a, b, everyState)
 	a.change(func(as *tarnv1.Assignment) { as.Keep = everyState })
+	c.until("the copy has begun", inSync(a, b)) // its first snapshot is spared for a minute
 	copied := a.states(6)[:3]
 	c.until("in sync", inSync(a, b))
 	for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {

@@ -45,11 +45,14 @@ var (
 	grammar     = sync.OnceValues(cli.Grammar)
 )
 
+// onlyNamed are the commands that sentences name as a past event.
+var onlyNamed = []string{"tarn replicate", "tarn offsite take"}
+
 // Of returns a problem's command, and the complete commands of its sentence. Those with a dry run get that flag.
 func Of(p *tarnv1.Problem) (all []Command, err error) {
 	lines := []string{p.GetCommand()}
 	for i, span := range strings.Split(p.GetText(), "`") {
-		if i%2 == 1 && !slices.Contains(lines, span) && !placeholder.MatchString(span) && span != "tarn replicate" { // that one is only named
+		if i%2 == 1 && !slices.Contains(lines, span) && !placeholder.MatchString(span) && !slices.Contains(onlyNamed, span) {
 			lines = append(lines, span)
 		}
 	}

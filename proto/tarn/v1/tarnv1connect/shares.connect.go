@@ -5,13 +5,11 @@
 package tarnv1connect
 
 import (
+	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
 	http "net/http"
 	strings "strings"
-
-	connect "connectrpc.com/connect"
-
 	v1 "tarn/proto/tarn/v1"
 )
 
