@@ -39,6 +39,8 @@ func (r *round) prepare(s *shareFacts) {
 	case r.prepareForced(s, target):
 	case s.rolledBack(target):
 		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(r.view.Promotable(target)), "")
+	case p.GetConsent() == nil && s.report(target.GetId()).GetError().GetNeedsFullStream(): // waiting would block its mend
+		r.cancel(s, p.GetOpId(), target.GetId(), "its target can receive no increment", "")
 	case s.guardsTree() && TreeObstacle(s.survey()) != "":
 		r.cancel(s, p.GetOpId(), target.GetId(), TreeObstacle(s.survey()), adviceOnTree)
 	case r.inContainers(s) != "":
