@@ -19,7 +19,7 @@ type adviser struct {
 	heard func() *observe.Snapshot
 }
 
-// anOperator makes the checks, since a reader is told what others can do.
+// anOperator makes the checks, since a reader also gets advice that needs an operator.
 var anOperator = gate.Caller{Grant: gate.Operator}
 
 func (c *core) adviser(v *raftfsm.View) adviser {

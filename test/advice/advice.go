@@ -1,4 +1,4 @@
-// Package advice checks what tarn tells people: that the commands of a problem are accepted, and that a screen has no
+// Package advice checks texts for people: that the commands of a problem are accepted, and that a screen has no
 // internal words.
 package advice
 
