@@ -2,6 +2,8 @@ package reference
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -18,6 +20,15 @@ This page lists every command with its arguments and flags. ` + "`--help`" + ` a
 [cli.md](cli.md) has the conventions that all commands follow.
 `
 
+const commonFlagsHeader = `
+## Common flags
+
+Several commands share these flags. Each command names the ones that it accepts.
+`
+
+// several is the number of commands that must share a flag to make it common.
+const several = 3
+
 var markdownEscaper = strings.NewReplacer(`\`, `\\`, "|", `\|`, "<", `\<`, "[", `\[`, "*", `\*`, "`", "\\`")
 
 // Markdown returns the reference of all commands as one page.
@@ -26,7 +37,10 @@ func Markdown(app *kong.Application) string {
 	b.WriteString(markdownHeader)
 	writeCommandTable(&b, app.Node)
 	b.WriteString("\n## Global flags\n")
-	writeOptionTable(&b, app.Node)
+	writeOptionTable(&b, options(app.Node))
+	common := commonFlags(app.Node)
+	b.WriteString(commonFlagsHeader)
+	writeOptionTable(&b, common)
 	for _, node := range descendants(app.Node) {
 		level := "###"
 		if node.Parent == app.Node {
@@ -40,9 +54,41 @@ func Markdown(app *kong.Application) string {
 			fmt.Fprintf(&b, "\nExamples:\n\n```\n%s\n```\n", strings.Join(lines, "\n"))
 		}
 		writeCommandTable(&b, node)
-		writeOptionTable(&b, node)
+		writeCommandOptions(&b, node, common)
 	}
 	return b.String()
+}
+
+// commonFlags returns the flags that several commands declare with the same syntax and help, sorted
+// by name. A command names such a flag by its syntax, so only the most frequent help of each counts.
+func commonFlags(root *kong.Node) []option {
+	uses, common := map[option]int{}, map[string]option{}
+	for _, node := range descendants(root) {
+		for _, o := range options(node)[len(node.Positional):] {
+			if uses[o]++; uses[o] >= several && uses[o] > uses[common[o.syntax]] {
+				common[o.syntax] = o
+			}
+		}
+	}
+	long := func(o option) string { return o.syntax[strings.Index(o.syntax, "--"):] }
+	return slices.SortedFunc(maps.Values(common), func(a, b option) int { return strings.Compare(long(a), long(b)) })
+}
+
+// writeCommandOptions describes the arguments and flags of a command, but only names the common ones.
+func writeCommandOptions(b *strings.Builder, node *kong.Node, common []option) {
+	var own []option
+	var names []string
+	for _, o := range options(node) {
+		if slices.Contains(common, o) {
+			names = append(names, "`"+o.syntax+"`")
+		} else {
+			own = append(own, o)
+		}
+	}
+	writeOptionTable(b, own)
+	if names != nil {
+		fmt.Fprintf(b, "\n%s\n", wrap("[Common flags](#common-flags): "+strings.Join(names, ", ")+"."))
+	}
 }
 
 func writeCommandTable(b *strings.Builder, node *kong.Node) {
@@ -55,8 +101,8 @@ func writeCommandTable(b *strings.Builder, node *kong.Node) {
 	}
 }
 
-func writeOptionTable(b *strings.Builder, node *kong.Node) {
-	for i, o := range options(node) {
+func writeOptionTable(b *strings.Builder, all []option) {
+	for i, o := range all {
 		if i == 0 {
 			b.WriteString("\n| argument or flag | meaning |\n|---|---|\n")
 		}

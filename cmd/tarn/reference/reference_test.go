@@ -56,3 +56,28 @@ func TestMarkdown(t *testing.T) {
 	checkPage(t, Markdown(model(t)), "[list](#tarn-share-list)", "\n### tarn share list\n", "tarn share list <name> [flags]",
 		`a\|b`, `Sort key. Default: "size". Alias: --order.`)
 }
+
+func TestCommonFlagIsDescribedOnce(t *testing.T) {
+	type usual struct {
+		Name string `arg:"" help:"The share."`
+		Yes  bool   `help:"Do not ask."`
+	}
+	type other struct {
+		Yes bool `help:"Really destroy it."`
+	}
+	var grammar struct {
+		A, B, C    other `cmd:""`
+		D, E, F, G usual `cmd:""`
+	}
+	parser, err := kong.New(&grammar, kong.Name("tarn"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := Markdown(parser.Model)
+	for text, want := range map[string]int{"Do not ask.": 1, "(#common-flags): `--yes`.": 4, "Really destroy it.": 3, "The share.": 4} {
+		if got := strings.Count(page, text); got != want {
+			t.Errorf("%q stands %d times, not %d, in:\n%s", text, got, want, page)
+		}
+	}
+	checkPage(t, ManPages(parser.Model, "")["tarn-d.1"], "Do not ask.")
+}
