@@ -27,7 +27,7 @@ type mutant struct {
 func forcedOnce(o *options)  { o.ops, o.forced = 1, 1 }
 func plannedOnce(o *options) { o.ops, o.planned = 1, 1 }
 
-// mutants are the table of docs/internals/design/0003-model.md.
+// mutants lists them all; docs/internals/design/0003-model.md has the method.
 func mutants() []mutant {
 	return slices.Concat(leaseMutants(), promotionMutants(), dataMutants(), standingMutants())
 }
