@@ -17,7 +17,7 @@ import (
 )
 
 // StonithConfig is one [[stonith]] entry: commands that power storage hosts off. Their success proves
-// that a host no longer writes (docs/reference/promotion.md). The first entry that matches a host is used.
+// that a host no longer writes (docs/use/promotion.md). The first entry that matches a host is used.
 // The commands run on the leader, without a shell; {name}, {id} and {address} in their arguments are
 // replaced with the host's values.
 type StonithConfig struct {

@@ -8,5 +8,5 @@
 //
 // It guarantees that an unchanged cluster yields no command, so the log grows with decisions and not
 // with time; that any step may be lost or repeated; and that a new owner is proposed only after a
-// proof that the old one has stopped (docs/reference/promotion.md).
+// proof that the old one has stopped (docs/use/promotion.md).
 package reconcile

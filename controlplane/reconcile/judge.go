@@ -22,7 +22,7 @@ type purpose struct {
 	avoids flaws
 }
 
-// The table of purposes. docs/reference/promotion.md has it in words.
+// The table of purposes. docs/use/promotion.md has it in words.
 var (
 	forPlanned = purpose{
 		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawNoStreams | flawNoBase |

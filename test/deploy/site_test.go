@@ -20,7 +20,8 @@ import (
 // those after a prompt in the README.
 var guidePages = []string{
 	"docs/start/two-servers.md", "docs/start/from-syncoid.md", "docs/start/install.md", "docs/start/uninstall.md",
-	"docs/use/datasets.md", "docs/use/second-pool.md", "docs/use/offsite.md", "docs/use/programs.md", "docs/use/lost.md",
+	"docs/use/datasets.md", "docs/use/getting-data-back.md",
+	"docs/use/second-pool.md", "docs/use/offsite.md", "docs/use/programs.md", "docs/use/lost.md",
 	"docs/operate/servers.md", "README.md",
 }
 

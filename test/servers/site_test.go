@@ -207,7 +207,7 @@ const install = "rm -f /var/lib/man-db/auto-update; dpkg -i tarn_*.deb"
 
 // serviceAddresses gives both servers the pool of addresses that the manual has.
 func (s *site) serviceAddresses() {
-	const page = "start/install.md"
+	const page = twoServers
 	const tag = "tarn setup --interface eth0 --tag front"
 	s.standsOn(page, tag)
 	s.together(s1.runs(tag), s2.runs(tag))

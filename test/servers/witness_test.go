@@ -2,7 +2,7 @@ package servers
 
 // withWitness has leases, and so a server that stops serving when it is alone. The client is the witness, too.
 func (s *site) withWitness() {
-	const page = "start/install.md"
+	const page = twoServers
 	s.step("witness", func() {
 		s.sh(client, install)
 		s.joinWitness()
@@ -36,7 +36,7 @@ func (s *site) withWitness() {
 
 // joinWitness makes the client the witness, and waits until s1 has leases.
 func (s *site) joinWitness() {
-	const page = "start/install.md"
+	const page = twoServers
 	s.types(s1, page, "tarn setup --invite")
 	s.types(client, page, "tarn setup --join TOKEN --witness")
 	s.until(s1, `tarn check && ! grep -r '"Standing":true' /var/lib/tarn-agent/rights`)

@@ -197,7 +197,7 @@ func (o *oracle) checkLastCopy(h *holding) {
 	}
 }
 
-// checkReason goes through the reasons of docs/reference/history.md for which tarn deletes a snapshot.
+// checkReason goes through the reasons of docs/use/retention.md for which tarn deletes a snapshot.
 func (o *oracle) checkReason(h *holding) {
 	d := h.in
 	if h.guid == 0 || o.history.has(func(other *holding) bool {

@@ -190,7 +190,7 @@ func (w *world) zfsDestroy(args []string) error {
 var orphanInTree = regexp.MustCompile("(?:belongs to the replica (\\S+) of another share|was on this host before the group moved here)" +
 	".*`zfs set tarn:exclude=on (\\S+)`")
 
-// excludeOrphan follows the advice about a dataset that a promotion has left behind in a tree. By datasets.md that is a
+// excludeOrphan follows the advice about a dataset that a promotion has left behind in a tree. By promotion.md that is a
 // problem until a person decides.
 func (w *world) excludeOrphan(problem string) {
 	found := orphanInTree.FindStringSubmatch(problem)
