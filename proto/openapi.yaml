@@ -6,7 +6,7 @@ openapiOptions:
         info:
           title: tarn
           version: v1
-          description: Errors have the format of the Connect protocol. docs/reference/api.md explains them.
+          description: Errors have the format of the Connect protocol. docs/use/api.md explains them.
         schemes: [HTTPS]
         securityDefinitions:
           security:

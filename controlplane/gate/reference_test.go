@@ -18,7 +18,8 @@ const referenceHead = `# Methods of the API
 
 This page is generated from the [.proto files](../../proto/tarn/v1), which also explain every field. The callers are the
 built-in ones; a [policy](../operate/security.md) can change them by the action. A method is done when it returns,
-unless its row says otherwise. Hosts apply changed settings in the background. See also the [conventions](api.md).
+unless its row says otherwise. Hosts apply changed settings in the background. See also the
+[conventions](../use/api.md#conventions).
 `
 
 // buf has formatted the files, so that one expression finds each service and method with its comment.

@@ -65,7 +65,7 @@ var notReplayed = map[string]string{
 // ownValues are fields of which only the types are compared: names and inventory of a deployment, and prose.
 var ownValues = regexp.MustCompile(`\.(project_id|user_id|host|href|path|message)$|^3[568]:.*\.(id|name|backend|pool|length)$|^43:.*absolute\.`)
 
-// differences are the fields that are not compared, as RECORDING:FIELD. docs/reference/manila.md has the reasons.
+// differences are the fields that are not compared, as RECORDING:FIELD. docs/use/manila.md has the reasons.
 var differences = regexp.MustCompile(strings.Join([]string{
 	`^01:.*required_extra_specs`, // a string in every answer; Manila has a boolean in this one
 	`export_locations.preferred$`,
