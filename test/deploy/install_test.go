@@ -243,7 +243,7 @@ func secondDay(s *site, s1, s2 *server) {
 	s2.certificateEnds(s1)
 	s2.sh("ip address flush dev eth0; ip address add 192.0.2.12/24 dev eth0")
 	s2.address = "192.0.2.12"
-	s2.types("tarn setup --address 192.0.2.12")
+	s2.types("tarn setup --address 192.0.2.21", "192.0.2.21", s2.address)
 	s2.isBack()
 	s.restore(s1, s2)
 	for _, v := range []*server{s1, s2} {

@@ -99,7 +99,10 @@ func TestRunbooks(t *testing.T) {
 		env:      map[string]string{}, ran: map[string]int{},
 	}
 	o.prepareRunbooks()
-	special := []string{"Lost host", "Compromised host", "Divergent copy", "Full pool", "Restore", "Newer than the backup", "Unknown to the backup"}
+	special := []string{
+		"Lost host", "Compromised host", "Divergent copy", "Full pool",
+		"Saving the control plane", "Newer than the backup", "Unknown to the backup",
+	}
 	for _, b := range runbooks(t) {
 		if b.kind == "sh" && !slices.Contains(special, b.section) && o.ran[b.section] == 0 {
 			o.follow("sh", b.section)
@@ -275,7 +278,7 @@ func (o *operator) restored() {
 		}
 		return fmt.Errorf("none that is alone in its zone: %v", zones)
 	})
-	o.follow("sh", "Restore")
+	o.follow("sh", "Saving the control plane")
 	unknown := map[string]string{"late": o.moveAway("late"), "later": o.moveAway("later")}
 	// What the backup does not know: the other replica becomes the active one.
 	o.env["ZONE"] = next
@@ -300,7 +303,7 @@ func (o *operator) restored() {
 	}
 	o.env["CONFIG"], o.env["DATA"] = filepath.Join(o.Dir(), "config", first.Name+".toml"), filepath.Join(o.Dir(), "nodes", first.Name)
 	o.env["PKI"], o.env["ADDRESS"] = filepath.Join(o.Dir(), "pki", first.Name), first.IP
-	o.follow("sh restore", "Restore")
+	o.follow("sh restore", "Restoring without the package")
 	if err := o.Start(first.Name); err != nil {
 		o.t.Fatal(err)
 	}

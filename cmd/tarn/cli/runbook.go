@@ -17,32 +17,35 @@ type runbookCmd struct {
 // otherName matches the line that gives a section a further name, for links and for this command.
 var otherName = regexp.MustCompile(`(?m)^<a id=".*"></a>\n`)
 
-// Run prints one section of the embedded runbooks, or all headings. It makes no API call, so it
+// Run prints one section of the embedded procedures with its subsections, or all headings. It makes no API call, so it
 // works while the cluster is down.
 func (c *runbookCmd) Run(a *app) error {
-	wanted := anchor(strings.Join(c.Topic, " "))
+	wanted, all := anchor(strings.Join(c.Topic, " ")), runbookSections()
+	if wanted == "" {
+		for _, s := range all {
+			if strings.TrimSpace(s.body) != "" { // otherwise it is only the title of a group of alerts
+				fmt.Fprintln(a.stdout, s.heading)
+			}
+		}
+		return nil
+	}
 	for _, k := range problem.Kinds() {
 		if wanted == k.Name() {
 			wanted = anchor(k.Runbook)
 		}
 	}
-	var headings []string
-	for _, section := range runbookSections() {
-		heading, body, _ := strings.Cut(section, "\n")
-		if strings.TrimSpace(body) == "" && wanted == "" {
-			continue // only the title of a group of alerts
-		}
-		heading = strings.TrimLeft(heading, "# ")
-		if wanted != "" && (anchor(heading) == wanted || strings.Contains(body, `<a id="`+wanted+`">`)) {
-			fmt.Fprintln(a.stdout, strings.TrimSpace(otherName.ReplaceAllString(section, "")))
-			return nil
-		}
-		headings = append(headings, heading)
-	}
-	if wanted != "" {
+	i := slices.IndexFunc(all, func(s runbookSection) bool { return s.isCalled(wanted) })
+	if i < 0 {
 		return fail(exitNotFound, "the manual has no section %q", strings.Join(c.Topic, " ")).next("`tarn runbook` lists them")
 	}
-	fmt.Fprintln(a.stdout, strings.Join(headings, "\n"))
+	text := all[i].text()
+	for _, s := range all[i+1:] {
+		if len(s.marks) <= len(all[i].marks) {
+			break
+		}
+		text += s.text()
+	}
+	fmt.Fprintln(a.stdout, strings.TrimSpace(text))
 	return nil
 }
 
@@ -54,25 +57,32 @@ func anchor(heading string) string {
 
 var punctuation = regexp.MustCompile(`[^\w -]`)
 
-// runbookSections returns the sections of all runbook pages, in order.
-func runbookSections() []string {
-	var all []string
-	for _, page := range slices.Concat(docs.Runbooks(), docs.Guides()) {
-		all = append(all, sections(page)...)
-	}
-	return all
+// runbookSection is a heading of the second or third level, and the text up to the next one.
+type runbookSection struct {
+	marks         string // "##" or "###"
+	heading, body string
 }
 
-// sections splits a page at its second- and third-level headings. Each section includes its heading;
-// the page's title and introduction are dropped.
-func sections(page string) []string {
-	var all []string
-	for line := range strings.Lines(page) {
-		switch {
-		case strings.HasPrefix(line, "## "), strings.HasPrefix(line, "### "):
-			all = append(all, line)
-		case len(all) > 0:
-			all[len(all)-1] += line
+func (s runbookSection) isCalled(name string) bool {
+	return anchor(s.heading) == name || strings.Contains(s.body, `<a id="`+name+`">`)
+}
+
+func (s runbookSection) text() string {
+	return s.marks + " " + s.heading + "\n" + otherName.ReplaceAllString(s.body, "")
+}
+
+// runbookSections returns the sections of all procedures, in order. The title and introduction of a page are dropped.
+func runbookSections() []runbookSection {
+	var all []runbookSection
+	for _, page := range docs.Procedures() {
+		first := len(all)
+		for line := range strings.Lines(page) {
+			switch marks, heading, _ := strings.Cut(line, " "); {
+			case marks == "##", marks == "###":
+				all = append(all, runbookSection{marks: marks, heading: strings.TrimSpace(heading)})
+			case len(all) > first:
+				all[len(all)-1].body += line
+			}
 		}
 	}
 	return all

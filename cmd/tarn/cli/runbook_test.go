@@ -2,7 +2,9 @@ package cli
 
 import (
 	"bytes"
+	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,28 +38,72 @@ func TestRunbook(t *testing.T) {
 	}
 }
 
-// Released builds accept these headings besides the alerts' names, and messages and scripts use them.
-// Each must select exactly one section, whichever page it is on.
-func TestRunbookKeepsItsHeadings(t *testing.T) {
-	count := map[string]int{}
-	for _, section := range runbookSections() {
-		heading, _, _ := strings.Cut(section, "\n")
-		heading = strings.TrimLeft(heading, "# ")
-		if count[heading]++; count[heading] > 1 {
-			t.Errorf("two sections are called %q", heading)
+// printedRunbook returns the output of `tarn runbook` for a name.
+func printedRunbook(t *testing.T, name string) string {
+	t.Helper()
+	var out bytes.Buffer
+	if code := Run(t.Context(), strings.Fields("runbook "+name), nil, strings.NewReader(""), &out, &out); code != 0 {
+		t.Errorf("runbook %q ends with %d: %s", name, code, &out)
+	}
+	return out.String()
+}
+
+// Messages, alerts and scripts use the names that a release has accepted. Each keeps printing its procedure, whichever
+// page that is on.
+func TestRunbookKeepsItsNames(t *testing.T) {
+	names, err := os.ReadFile("testdata/runbooks.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(names)) {
+		if strings.HasPrefix(line, "#") {
+			continue
 		}
-		if strings.Contains(section, "\n# ") {
-			t.Errorf("section %q runs into the next page", heading)
+		name, want, moved := strings.Cut(strings.TrimSpace(line), " => ")
+		out := printedRunbook(t, name)
+		if heading, _, _ := strings.Cut(out, "\n"); !moved && strings.TrimLeft(heading, "# ") != name {
+			t.Errorf("runbook %q prints %q", name, heading)
+		}
+		if !strings.Contains(out, want) {
+			t.Errorf("runbook %q lacks %q:\n%s", name, want, out)
 		}
 	}
-	for _, heading := range []string{
-		"Replication", "Who may write", "Hosts and the control plane", "Fence class", "Lost host",
-		"Two lives of one host", "Compromised host", "Lost zone", "Lost quorum", "Full pool", "Share without a copy",
-		"Damaged data", "Divergent copy", "Upgrade", "Rotation", "Restore", "Newer than the backup",
-		"Unknown to the backup",
-	} {
-		if count[heading] == 0 {
-			t.Errorf("no section is called %q", heading)
+}
+
+func TestRunbookNamesSelectOneSection(t *testing.T) {
+	all := runbookSections()
+	for i, s := range all {
+		if slices.ContainsFunc(all[:i], func(earlier runbookSection) bool { return earlier.isCalled(anchor(s.heading)) }) {
+			t.Errorf("two sections are called %q", s.heading)
+		}
+		if strings.Contains(s.body, "\n# ") {
+			t.Errorf("section %q runs into the next page", s.heading)
+		}
+	}
+}
+
+func TestRunbookPrintsSubsections(t *testing.T) {
+	out := printedRunbook(t, "lost host")
+	if !strings.Contains(out, "\n### Replacing a server\n") || strings.Contains(out, "\n## ") {
+		t.Errorf("runbook lost host does not end with its last subsection:\n%s", out)
+	}
+	if out := printedRunbook(t, "newer than the backup"); strings.Contains(out, "\n#") {
+		t.Errorf("a subsection runs into the next one:\n%s", out)
+	}
+}
+
+// No section of the pages with procedures is left out.
+func TestRunbookHasEachSectionOfItsPages(t *testing.T) {
+	listed := "\n" + printedRunbook(t, "")
+	for _, page := range []string{"use/lost", "operate/hosts", "operate/servers", "operate/data", "operate/backup"} {
+		text, err := os.ReadFile("../../../docs/" + page + ".md")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, heading := range regexp.MustCompile(`(?m)^##+ (.*)$`).FindAllStringSubmatch(string(text), -1) {
+			if !strings.Contains(listed, "\n"+heading[1]+"\n") {
+				t.Errorf("`tarn runbook` lacks %q of %s.md", heading[1], page)
+			}
 		}
 	}
 }
@@ -65,7 +111,7 @@ func TestRunbookKeepsItsHeadings(t *testing.T) {
 // Release 0.6 had other headings for two sections, and links may use their anchors.
 func TestRunbookKeepsItsAnchors(t *testing.T) {
 	for _, id := range []string{"newer-than-the-restored-state", "unknown-to-the-restored-state"} {
-		if n := strings.Count(strings.Join(docs.Runbooks(), ""), `<a id="`+id+`"></a>`); n != 1 {
+		if n := strings.Count(strings.Join(docs.Procedures(), ""), `<a id="`+id+`"></a>`); n != 1 {
 			t.Errorf("%d anchors are called %s", n, id)
 		}
 	}
@@ -73,15 +119,13 @@ func TestRunbookKeepsItsAnchors(t *testing.T) {
 
 // A person who has lost something has no browser at hand, so each link of that table has to be a runbook.
 func TestRunbookHasEachProcedureOfTheTableOfLosses(t *testing.T) {
-	table, _, _ := strings.Cut(docs.Guides()[0], "\n## ")
-	links := regexp.MustCompile(`#([a-z-]+)\)`).FindAllStringSubmatch(table, -1)
+	links := regexp.MustCompile(`#([a-z-]+)\)`).FindAllStringSubmatch(printedRunbook(t, "I lost"), -1)
 	if len(links) < 10 {
 		t.Fatalf("the table has only %d links", len(links))
 	}
 	for _, link := range links {
-		var out bytes.Buffer
-		if code := Run(t.Context(), []string{"runbook", link[1]}, nil, strings.NewReader(""), &out, &out); code != 0 || strings.Count(out.String(), "\n") < 4 {
-			t.Errorf("runbook %s ends with %d:\n%s", link[1], code, &out)
+		if out := printedRunbook(t, link[1]); strings.Count(out, "\n") < 4 || !strings.Contains(out, "\n1. ") {
+			t.Errorf("runbook %s has no numbered steps:\n%s", link[1], out)
 		}
 	}
 }
