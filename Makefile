@@ -62,7 +62,7 @@ demo: build ## Start a cluster of real processes and walk through what tarn does
 
 # Most tests wait more than they compute, so several packages run on each processor, the longest first.
 # gotestsum prints a line for each package, and the output of failed tests at the end.
-LONGEST  := ./test/sim ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./agent/privsep ./test/adoption ./test/deploy ./agent ./agent/lease
+LONGEST  := ./test/sim ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./agent/privsep ./test/adoption ./test/deploy ./agent ./agent/deadman
 GOTEST   := $(TOOLS)/gotestsum --format standard-quiet --hide-summary skipped
 GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 $(GOTESTFLAGS)
 COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAILED failed, $$TESTS_SKIPPED skipped

@@ -30,7 +30,7 @@ func below(dirs ...string) func(string) bool {
 
 // notSimulated are the files and folders that dial by themselves, in parts that test/sim leaves out or replaces.
 var notSimulated = []string{
-	"agent/export", "agent/gluster", "agent/lease/handover.go", "agent/mirror", "agent/privsep",
+	"agent/export", "agent/gluster", "agent/deadman/handover.go", "agent/mirror", "agent/privsep",
 	"controlplane/client/transport.go", "controlplane/gossip", "controlplane/notify",
 }
 
@@ -50,7 +50,7 @@ var rules = []rule{
 		[]string{"panic"},
 		func(path string) bool {
 			// A host whose boot clock cannot be read has no safe answer about its lease.
-			return product(path) && !strings.HasPrefix(path, "cmd/") && !strings.HasPrefix(path, "agent/lease/clock_")
+			return product(path) && !strings.HasPrefix(path, "cmd/") && !strings.HasPrefix(path, "agent/deadman/wire/clock_")
 		}},
 	{"a sleep is a race with a number in it: wait for a condition",
 		[]string{"time.Sleep"},

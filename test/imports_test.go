@@ -16,7 +16,7 @@ var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
 	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/notify", "controlplane/problem", "controlplane/refs", "controlplane/schedule", "controlplane/workflow",
 		"controlplane/recovery", "controlplane/web", "agent", "agent/conf", "agent/deadman", "agent/helper", "agent/hostparts", "agent/rootcmd",
-		"agent/lease", "agent/naming", "agent/properties", "agent/offsite", "agent/stream", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
+		"agent/naming", "agent/properties", "agent/offsite", "agent/stream", "zfs", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":                 {},
 	"controlplane/discard": {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/pair":    {"controlplane/consensus", "proto/tarn/v1"},
@@ -63,10 +63,10 @@ var arrows = map[string][]string{
 	"internal/extraspec":    {"proto/tarn/v1"},
 	// The four programs of a storage host. None imports another.
 	"agent/deadman": {
-		"agent/conf", "agent/hostparts", "agent/endpoint", "agent/gluster", "agent/inventory", "agent/lease", "agent/naming",
+		"agent/conf", "agent/hostparts", "agent/endpoint", "agent/gluster", "agent/inventory", "agent/deadman/wire", "agent/naming",
 		"agent/place", "agent/tree", "agent/units", "zfs", "zfs/dirzfs", "proto/tarn/v1",
 	},
-	"agent/helper": {"agent/conf", "agent/hostparts", "agent/export", "agent/lease", "agent/mirror", "agent/privsep", "agent/units"},
+	"agent/helper": {"agent/conf", "agent/hostparts", "agent/export", "agent/deadman/wire", "agent/mirror", "agent/privsep", "agent/units"},
 	"agent/rootcmd": {
 		"agent/conf", "agent/hostparts", "agent/export", "agent/home", "agent/inventory", "agent/naming", "agent/offsite",
 		"agent/place", "zfs", "proto/tarn/v1",
@@ -101,13 +101,13 @@ var arrows = map[string][]string{
 	},
 	"agent/saved": {"agent/conf", "agent/workers", "proto/tarn/v1"},
 	"agent/rights": {
-		"agent/assigned", "agent/conf", "agent/endpoint", "agent/inventory", "agent/lease", "agent/netns", "agent/privsep",
+		"agent/assigned", "agent/conf", "agent/deadman/wire", "agent/endpoint", "agent/inventory", "agent/lease", "agent/netns", "agent/privsep",
 		"agent/replicate", "agent/saved", "agent/stream", "agent/tree", "agent/workers", "controlplane/client", "metrics",
 		"proto/tarn/v1",
 	},
 	// Below all four.
 	"agent/conf": {
-		"agent/cadence", "agent/endpoint", "agent/lease", "agent/pools", "agent/replicate", "agent/retention", "agent/stream",
+		"agent/cadence", "agent/endpoint", "agent/deadman/wire", "agent/pools", "agent/replicate", "agent/retention", "agent/stream",
 		"controlplane/gossip", "zfs", "proto/tarn/v1",
 	},
 	"agent/hostparts": {
@@ -124,7 +124,8 @@ var arrows = map[string][]string{
 	"controlplane/gossip":         {"proto/tarn/v1"}, // agents are in the ring, too
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
-	"agent/lease":                 {"proto/tarn/v1"},
+	"agent/lease":                 {"agent/deadman/wire", "proto/tarn/v1"},
+	"agent/deadman/wire":          {},
 	"agent/offsite":               {"agent/adoption", "agent/inventory", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/home":                  {"agent/inventory", "agent/naming", "agent/place", "zfs"},
 	"agent/place":                 {"agent/naming", "zfs"},

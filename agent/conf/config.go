@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/deadman/wire"
 	"tarn/agent/endpoint"
-	"tarn/agent/lease"
 	"tarn/internal/config"
 	"tarn/internal/dial"
 	"tarn/internal/machine"
@@ -83,14 +83,14 @@ type Config struct {
 	Tell func(ctx context.Context, url, cluster, host string, began, ended []*tarnv1.Problem) error `toml:"-"`
 	// Machine overrides the string that identifies this machine and its current boot.
 	Machine string `toml:"-"`
-	// Clock returns the time since that boot. Default: lease.BootTime.
+	// Clock returns the time since that boot. Default: wire.BootTime.
 	Clock func() time.Duration `toml:"-"`
 	// Dial opens the connections to nodes and to other hosts.
 	Dial dial.Func `toml:"-"`
 	// Engine is used instead of opening the engine that Storage names. Run closes it.
 	Engine Storage `toml:"-"`
 	// ConnectDeadman is used instead of DeadmanCommand: see lease.DeadmanConfig.Connect.
-	ConnectDeadman func() (lease.Process, net.Conn) `toml:"-"`
+	ConnectDeadman func() (wire.Process, net.Conn) `toml:"-"`
 	// ViewSocket is used instead of opening the socket of the local view. Run closes it.
 	ViewSocket net.Listener `toml:"-"`
 	// Socket is used instead of opening Listen. Run closes it.
@@ -259,7 +259,7 @@ func (c Config) Defaults() Config {
 		c.Machine = machine.Boot()
 	}
 	if c.Clock == nil {
-		c.Clock = lease.BootTime
+		c.Clock = wire.BootTime
 	}
 	c.Log = c.Log.Defaults()
 	pools := make([]PoolConfig, len(c.Pools))

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"tarn/agent/lease"
+	"tarn/agent/deadman/wire"
 	"tarn/internal/config"
 )
 
@@ -32,14 +32,14 @@ func (f FenceConfig) defaults() FenceConfig {
 }
 
 // Backing returns the watchdog or packet filter that backs up the dead-man in this fence class.
-func (f FenceConfig) Backing() lease.Backing {
+func (f FenceConfig) Backing() wire.Backing {
 	switch f.Class {
 	case ClassWatchdog:
-		return lease.Backing{Watchdog: &lease.WatchdogConfig{Device: f.Watchdog, Timeout: f.WatchdogTimeout}}
+		return wire.Backing{Watchdog: &wire.WatchdogConfig{Device: f.Watchdog, Timeout: f.WatchdogTimeout}}
 	case ClassKernel:
-		return lease.Backing{Filter: &lease.FilterConfig{Nft: []string{f.Nft}, Ports: f.Ports}}
+		return wire.Backing{Filter: &wire.FilterConfig{Nft: []string{f.Nft}, Ports: f.Ports}}
 	}
-	return lease.Backing{}
+	return wire.Backing{}
 }
 
 func (f FenceConfig) validate(v *config.Problems, margin time.Duration) {
@@ -65,6 +65,6 @@ func (f FenceConfig) validate(v *config.Problems, margin time.Duration) {
 	}
 }
 
-// TargetAddress is the lease.Target.Engine of a writable share's replica. Its lease covers only the
+// TargetAddress is the wire.Target.Engine of a writable share's replica. Its lease covers only the
 // service address, so the dead-man leaves the dataset alone.
 const TargetAddress = "address"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tarn/agent/conf"
-	"tarn/agent/lease"
+	"tarn/agent/deadman/wire"
 	"tarn/agent/place"
 )
 
@@ -17,16 +17,16 @@ import (
 // fences datasets when their lease ends, even if the agent is stopped or dead. dir is the agent's data
 // directory, the command's last argument.
 func Run(dir string, log *slog.Logger) error {
-	return lease.DeadmanMain(dir, newFencer(dir).fence, log)
+	return runProcess(dir, newFencer(dir).fence, log)
 }
 
 // RunWithin is Run for a dead-man that the helper starts. It does not trust the agent's
 // orders, and fences only ZFS datasets at or below those in within, and claimed ones in place.
 func RunWithin(dir string, within []string, log *slog.Logger) error {
 	steps := newFencer(dir)
-	return lease.DeadmanMain(dir, func(lapse context.Context, t lease.Target, grace time.Duration) error {
+	return runProcess(dir, func(lapse context.Context, t wire.Target, grace time.Duration) error {
 		if t.Container.Root != "" && !place.Handed(dir, t.Container.Root, true) {
-			t.Container = lease.Container{}
+			t.Container = wire.Container{}
 		}
 		if t.Engine == conf.StorageZFS && t.Replica != "" {
 			return steps.fence(lapse, t, grace)

@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"tarn/agent/conf"
+	"tarn/agent/deadman/wire"
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
 	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
-	"tarn/agent/lease"
 	"tarn/agent/naming"
 	"tarn/agent/place"
 	"tarn/agent/tree"
@@ -42,7 +42,7 @@ type fencer struct {
 	sever    func(ctx context.Context, replica, dataset string) error
 	// kill ends the bound programs: an unmount does not end writes to open files. The kill may outlast ctx, but not lapse.
 	kill               func(ctx, lapse context.Context, replica string) error
-	dataset, newcomers func(lease.Target) error
+	dataset, newcomers func(wire.Target) error
 }
 
 func newFencer(dir string) fencer {
@@ -55,7 +55,7 @@ func newFencer(dir string) fencer {
 // fence makes a dataset inaccessible. grace is the time until another host may serve it, or 0 if that is unknown.
 // Clients are cut off first, so that they wait and get no errors. The file system is fenced after half of grace at the
 // latest, even if that has failed or hangs. lapse ends when the lease returns.
-func (f fencer) fence(lapse context.Context, t lease.Target, grace time.Duration) error {
+func (f fencer) fence(lapse context.Context, t wire.Target, grace time.Duration) error {
 	if t.Engine == conf.TargetAddress {
 		return inTime(func(ctx context.Context) error { return gluster.Sever(ctx, f.dir, t.Dataset) })
 	}
@@ -87,7 +87,7 @@ func (f fencer) fence(lapse context.Context, t lease.Target, grace time.Duration
 }
 
 // current returns the target under its present name. With doubt, it may be mounted under another one.
-func (f fencer) current(ctx context.Context, t lease.Target) (_ lease.Target, doubt bool) {
+func (f fencer) current(ctx context.Context, t wire.Target) (_ wire.Target, doubt bool) {
 	if t.Replica == "" || t.Engine != conf.StorageZFS {
 		return t, false
 	}
@@ -102,7 +102,7 @@ func (f fencer) cutOff(lapse context.Context, replica, dataset string) error {
 	})
 }
 
-func (f fencer) fenceStorage(t lease.Target, doubt bool) error {
+func (f fencer) fenceStorage(t wire.Target, doubt bool) error {
 	if t.Dataset == "" {
 		return nil // it was destroyed
 	}
@@ -155,7 +155,7 @@ func together(steps ...func() error) error {
 }
 
 // fenceIfRenamed gives a slow pool more time to tell the name of a replica's dataset, and fences it under a new one.
-func (f fencer) fenceIfRenamed(t lease.Target) error {
+func (f fencer) fenceIfRenamed(t wire.Target) error {
 	ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
 	defer cancel()
 	name := f.locate(ctx, t.Replica, t.Dataset)
@@ -171,7 +171,7 @@ func (f fencer) fenceIfRenamed(t lease.Target) error {
 
 // fenceNewcomers fences the datasets below a container that were about to become members. Their mark lets
 // them join when the group is served here again.
-func fenceNewcomers(t lease.Target) error {
+func fenceNewcomers(t wire.Target) error {
 	if t.Container.Root == "" || t.Engine != conf.StorageZFS {
 		return nil
 	}
@@ -202,7 +202,7 @@ func fenceNewcomers(t lease.Target) error {
 	return err
 }
 
-func fenceDataset(t lease.Target) error {
+func fenceDataset(t wire.Target) error {
 	switch t.Engine {
 	case "":
 		return dirzfs.Fence(t.PoolDir, t.Dataset)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"tarn/agent/conf"
-	"tarn/agent/lease"
+	"tarn/agent/deadman/wire"
 	"tarn/internal/loop"
 )
 
@@ -53,8 +53,8 @@ func (s *troubledSteps) fencer() fencer {
 		},
 		sever:     func(_ context.Context, id, _ string) error { return s.run("sever", id, nil) },
 		kill:      func(_, _ context.Context, id string) error { return s.run("kill", id, nil) },
-		dataset:   func(t lease.Target) error { return s.run("dataset", t.Replica, nil) },
-		newcomers: func(t lease.Target) error { return s.run("newcomers", t.Replica, nil) },
+		dataset:   func(t wire.Target) error { return s.run("dataset", t.Replica, nil) },
+		newcomers: func(t wire.Target) error { return s.run("newcomers", t.Replica, nil) },
 	}
 }
 
@@ -80,20 +80,20 @@ func TestNoStepHoldsUpTheFence(t *testing.T) {
 // checkFence lets leases end under the dead-man's loop, with the least grace that the default lease.enforcement allows.
 func checkFence(t *testing.T, s *troubledSteps, shares int) {
 	const length, grace = 10 * time.Second, time.Second
-	var armed []lease.Armed
+	var armed []wire.Armed
 	for i := range shares {
 		id := fmt.Sprint("r", i)
-		armed = append(armed, lease.Armed{Target: lease.Target{Engine: conf.StorageZFS, Dataset: "tank/" + id, Replica: id}, Deadline: length})
+		armed = append(armed, wire.Armed{Target: wire.Target{Engine: conf.StorageZFS, Dataset: "tank/" + id, Replica: id}, Deadline: length})
 	}
 	order, _ := json.Marshal(map[string]any{"seq": 1, "arm": armed, "grace": grace})
 	ctx, cancel := context.WithTimeout(t.Context(), length+grace)
 	defer cancel()
 	defer close(s.released)
 	start, told := time.Now(), time.Duration(0)
-	_ = lease.RunDeadman(ctx, lease.RunConfig{
+	_ = Loop(ctx, LoopConfig{
 		In: bytes.NewReader(order), Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
 		Grace: func(d time.Duration) { told = d },
-		Fence: func(lapse context.Context, t lease.Target) error { return s.fencer().fence(lapse, t, told) },
+		Fence: func(lapse context.Context, t wire.Target) error { return s.fencer().fence(lapse, t, told) },
 	})
 	for _, a := range armed {
 		if s.hangs && s.hits("recorded", a.Replica) {
@@ -130,10 +130,10 @@ func TestSlowKillOutlastsItsAttempts(t *testing.T) {
 
 // The agent starts the bound programs again once its order is confirmed, and the slow kill must not reach them.
 func TestKillEndsWhenTheLeaseReturns(t *testing.T) {
-	target := lease.Target{Engine: conf.StorageZFS, Dataset: "tank/r1", Replica: "r1"}
+	target := wire.Target{Engine: conf.StorageZFS, Dataset: "tank/r1", Replica: "r1"}
 	for name, back := range map[string]map[string]any{
-		"lease":          {"seq": 2, "arm": []lease.Armed{{Target: target, Deadline: time.Hour}}},
-		"standing right": {"seq": 2, "forget": []lease.Target{target}},
+		"lease":          {"seq": 2, "arm": []wire.Armed{{Target: target, Deadline: time.Hour}}},
+		"standing right": {"seq": 2, "forget": []wire.Target{target}},
 	} {
 		for _, after := range []time.Duration{severTimeout / 2, severTimeout + 50*time.Millisecond, 3 * severTimeout} {
 			t.Run(fmt.Sprint(name, after), func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestKillEndsWhenTheLeaseReturns(t *testing.T) {
 }
 
 // checkKillEnds sends the order back when the target's lease has been over for a time.
-func checkKillEnds(t *testing.T, target lease.Target, back map[string]any, after time.Duration) {
+func checkKillEnds(t *testing.T, target wire.Target, back map[string]any, after time.Duration) {
 	steps, start, ended := (&troubledSteps{}).fencer(), time.Now(), make(chan time.Duration, 10)
 	steps.kill = lasting(func(ctx context.Context, _ string) error {
 		<-ctx.Done()
@@ -154,12 +154,12 @@ func checkKillEnds(t *testing.T, target lease.Target, back map[string]any, after
 	in, orders := io.Pipe()
 	defer orders.Close()
 	go func() {
-		_ = lease.RunDeadman(t.Context(), lease.RunConfig{
+		_ = Loop(t.Context(), LoopConfig{
 			In: in, Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
-			Fence: func(lapse context.Context, t lease.Target) error { return steps.fence(lapse, t, 0) },
+			Fence: func(lapse context.Context, t wire.Target) error { return steps.fence(lapse, t, 0) },
 		})
 	}()
-	err := json.NewEncoder(orders).Encode(map[string]any{"seq": 1, "arm": []lease.Armed{{Target: target, Deadline: time.Second}}})
+	err := json.NewEncoder(orders).Encode(map[string]any{"seq": 1, "arm": []wire.Armed{{Target: target, Deadline: time.Second}}})
 	time.Sleep(time.Second + after)
 	if err := errors.Join(err, json.NewEncoder(orders).Encode(back)); err != nil {
 		t.Fatal(err)
@@ -172,9 +172,9 @@ func checkKillEnds(t *testing.T, target lease.Target, back map[string]any, after
 // A short renewal cancels the kill, and is over before the slow fence of the dataset returns.
 func TestCancelledKillIsRepeatedAtTheNextDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		target := lease.Target{Engine: conf.StorageZFS, Dataset: "tank/r1", Replica: "r1"}
+		target := wire.Target{Engine: conf.StorageZFS, Dataset: "tank/r1", Replica: "r1"}
 		steps, start, killed := (&troubledSteps{}).fencer(), time.Now(), make(chan bool, 10)
-		steps.dataset = func(lease.Target) error { time.Sleep(fenceTimeout); return nil }
+		steps.dataset = func(wire.Target) error { time.Sleep(fenceTimeout); return nil }
 		steps.kill = lasting(func(ctx context.Context, _ string) error {
 			err := loop.Sleep(ctx, time.Second)
 			killed <- err == nil
@@ -183,13 +183,13 @@ func TestCancelledKillIsRepeatedAtTheNextDeadline(t *testing.T) {
 		in, orders := io.Pipe()
 		defer orders.Close()
 		go func() {
-			_ = lease.RunDeadman(t.Context(), lease.RunConfig{
+			_ = Loop(t.Context(), LoopConfig{
 				In: in, Out: io.Discard, Clock: func() time.Duration { return time.Since(start) },
-				Fence: func(lapse context.Context, t lease.Target) error { return steps.fence(lapse, t, 0) },
+				Fence: func(lapse context.Context, t wire.Target) error { return steps.fence(lapse, t, 0) },
 			})
 		}()
 		for seq, deadline := range []time.Duration{time.Second, 3 * time.Second} {
-			if err := json.NewEncoder(orders).Encode(map[string]any{"seq": seq + 1, "arm": []lease.Armed{{Target: target, Deadline: deadline}}}); err != nil {
+			if err := json.NewEncoder(orders).Encode(map[string]any{"seq": seq + 1, "arm": []wire.Armed{{Target: target, Deadline: deadline}}}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(deadline + time.Second/2)

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tarn/agent/conf"
+	"tarn/agent/deadman/wire"
 	"tarn/agent/export"
 	"tarn/agent/hostparts"
-	"tarn/agent/lease"
 	"tarn/agent/mirror"
 	"tarn/agent/privsep"
 	"tarn/agent/units"
@@ -58,7 +58,7 @@ func Run(ctx context.Context, cfg conf.Config, o Options) error {
 		return fmt.Errorf("create the helper's directory: %w", err)
 	}
 	// The dead-men that the helper starts run as root, and use this watchdog or packet filter.
-	if err := lease.Configure(cfg.Helper.DataDir, cfg.Fence.Backing()); err != nil {
+	if err := wire.Configure(cfg.Helper.DataDir, cfg.Fence.Backing()); err != nil {
 		return err
 	}
 	serve := privsep.Config{Policy: policy(cfg), UID: uid, DeadmanOnly: o.DeadmanOnly, Deadman: deadmanCommand(cfg, o.Deadman), Logger: log}

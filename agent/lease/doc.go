@@ -1,5 +1,4 @@
-// Package lease is the agent's side of the right to serve writes, and the
-// dead-man that enforces the end of that right.
+// Package lease renews a host's right to serve writes, and tells the dead-man when that right ends.
 //
 // A Keeper renews one lease for all shares of the host and reports whether a replica may be writable
 // under an epoch now. A lease runs from the time its request was sent, on a clock that counts suspend.
@@ -9,6 +8,5 @@
 //
 // A standing right never expires, and the dead-man does not guard it until it is revoked.
 //
-// The package imports only proto and internal/durable from tarn. docs/operate/fencing.md has the rules
-// of leases. No decision here depends on the wall clock.
+// docs/operate/fencing.md has the rules of leases. No decision here depends on the wall clock.
 package lease

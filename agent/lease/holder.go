@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"tarn/agent/deadman/wire"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -17,7 +18,7 @@ type Holder struct {
 	wanted map[string]Share // by replica
 	grants map[string]grant // by replica
 	// targets counts the wanted shares per target.
-	targets map[Target]int
+	targets map[wire.Target]int
 	// beat is the time of the last call of Look. Grants whose request was sent before fresh are void.
 	beat, fresh time.Duration
 	released    bool
@@ -54,7 +55,7 @@ type Asked struct {
 // NewHolder returns an empty Holder. margin is how long before the end of a lease the host must stop
 // serving writes.
 func NewHolder(margin time.Duration) *Holder {
-	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[Target]int{}, pledges: map[Question]period{}, relied: map[List]time.Duration{}}
+	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[wire.Target]int{}, pledges: map[Question]period{}, relied: map[List]time.Duration{}}
 }
 
 // Want replaces the set of wanted shares, and drops every grant whose share is missing from the new
@@ -110,7 +111,7 @@ func (h *Holder) unwant(replicaID string) {
 }
 
 // wants reports that the target belongs to a wanted share.
-func (h *Holder) wants(target Target) bool { return h.targets[target] > 0 && !h.released }
+func (h *Holder) wants(target wire.Target) bool { return h.targets[target] > 0 && !h.released }
 
 // Ask returns the record of a request for all wanted shares. Call it before sending the request.
 func (h *Holder) Ask(nonce uint64, now time.Duration) Asked {
@@ -147,7 +148,7 @@ func (h *Holder) Take(granted []Share, asked Asked, until time.Duration) {
 
 // Stand adds their terms to the grants that Take has just recorded, and returns the targets of the standing
 // rights among them. The caller must disarm those at the guard.
-func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []Target) {
+func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []wire.Target) {
 	for _, said := range answer.GetGranted() {
 		g, ok := h.grants[said.GetReplicaId()]
 		if !ok || g.sent != asked.Sent || g.share.Epoch != said.GetEpoch() {

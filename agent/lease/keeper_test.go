@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
 
+	"tarn/agent/deadman/wire"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -84,10 +85,10 @@ func (l *leader) set(change func(*leader)) {
 type guard struct {
 	mu    sync.Mutex
 	err   error
-	armed map[Target]time.Duration
+	armed map[wire.Target]time.Duration
 }
 
-func (g *guard) Arm(_ context.Context, armed []Armed) error {
+func (g *guard) Arm(_ context.Context, armed []wire.Armed) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.err != nil {
@@ -99,7 +100,7 @@ func (g *guard) Arm(_ context.Context, armed []Armed) error {
 	return nil
 }
 
-func (g *guard) Disarm(targets ...Target) {
+func (g *guard) Disarm(targets ...wire.Target) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, t := range targets {
@@ -113,7 +114,7 @@ func (g *guard) set(err error) {
 	g.err = err
 }
 
-func (g *guard) deadline(t Target) time.Duration {
+func (g *guard) deadline(t wire.Target) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.armed[t]
@@ -147,7 +148,7 @@ func (w *world) suspend(d time.Duration) {
 func inBubble(t *testing.T, test func(t *testing.T, w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{leader: &leader{deny: map[string]bool{}, epochs: map[string]uint64{}}, guard: &guard{armed: map[Target]time.Duration{}}, start: time.Now()}
+		w := &world{leader: &leader{deny: map[string]bool{}, epochs: map[string]uint64{}}, guard: &guard{armed: map[wire.Target]time.Duration{}}, start: time.Now()}
 		keeper, err := NewKeeper(Config{
 			HostID: "host", SessionID: "session", Renewer: w.leader, Guard: w.guard, Every: every, Margin: margin, Clock: w.now,
 			Moved: func(gained, lost int) { w.gained, w.lost = w.gained+gained, w.lost+lost },
@@ -171,7 +172,7 @@ func inBubble(t *testing.T, test func(t *testing.T, w *world)) {
 }
 
 func share(id string, epoch uint64) Share {
-	return Share{ShareID: "share-" + id, ReplicaID: id, Epoch: epoch, Target: Target{PoolDir: "/pool", Dataset: "pool/tarn/" + id}}
+	return Share{ShareID: "share-" + id, ReplicaID: id, Epoch: epoch, Target: wire.Target{PoolDir: "/pool", Dataset: "pool/tarn/" + id}}
 }
 
 func (w *world) holds(id string, epoch uint64) bool { return w.Held("share-"+id, id, epoch) }

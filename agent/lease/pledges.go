@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"tarn/agent/deadman/wire"
 	"tarn/internal/loop"
 )
 
@@ -52,9 +53,9 @@ func (k *Keeper) extend(ctx context.Context) {
 	k.mu.Lock()
 	all := k.holder.Extensions(k.config.Clock())
 	k.mu.Unlock()
-	armed := make([]Armed, len(all))
+	armed := make([]wire.Armed, len(all))
 	for i, e := range all {
-		armed[i] = Armed{Target: e.share.Target, Deadline: e.until}
+		armed[i] = wire.Armed{Target: e.share.Target, Deadline: e.until}
 	}
 	if err := k.guard(ctx, armed); err != nil {
 		k.config.Logger.Warn("pledges did not extend the lease", "err", err)

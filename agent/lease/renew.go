@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"tarn/agent/deadman/wire"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -165,14 +166,14 @@ func (k *Keeper) message(asked Asked, token []byte) *tarnv1.RenewLeaseRequest {
 // arm sends the new deadline to the guard and waits for its confirmation, which must precede any use
 // of the lease.
 func (k *Keeper) arm(ctx context.Context, shares []Share, until time.Duration) error {
-	armed := make([]Armed, len(shares))
+	armed := make([]wire.Armed, len(shares))
 	for i, s := range shares {
-		armed[i] = Armed{Target: s.Target, Deadline: until}
+		armed[i] = wire.Armed{Target: s.Target, Deadline: until}
 	}
 	return k.guard(ctx, armed)
 }
 
-func (k *Keeper) guard(ctx context.Context, armed []Armed) error {
+func (k *Keeper) guard(ctx context.Context, armed []wire.Armed) error {
 	if k.config.Guard == nil || len(armed) == 0 {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/conf"
+	"tarn/agent/deadman/wire"
 	"tarn/agent/lease"
 	"tarn/agent/privsep"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -39,7 +40,7 @@ func (l *Holder) openDeadman(changed func()) (guard lease.Guard, err error) {
 	}
 	// With a helper, the helper configures the dead-man itself.
 	if l.cfg.Helper.Socket == "" {
-		if err := lease.Configure(l.cfg.DataDir, l.cfg.Fence.Backing()); err != nil {
+		if err := wire.Configure(l.cfg.DataDir, l.cfg.Fence.Backing()); err != nil {
 			return nil, err
 		}
 	}
@@ -53,7 +54,7 @@ func (l *Holder) openDeadman(changed func()) (guard lease.Guard, err error) {
 
 // fenced is called after the dead-man has fenced a dataset. It restarts the dataset's worker, whose
 // cached state is now stale.
-func (l *Holder) fenced(target lease.Target, err error) {
+func (l *Holder) fenced(target wire.Target, err error) {
 	l.count("deadman", err)
 	if err != nil {
 		l.failure.Store(&tarnv1.FenceFailure{Dataset: target.Dataset, Error: err.Error(), At: timestamppb.Now()})
@@ -119,11 +120,11 @@ func lateWatchdogReason(timeout, grace time.Duration) string {
 
 // startDeadman returns a function that starts the dead-man as root through the helper. It returns nil
 // if no helper is configured.
-func startDeadman(helper conf.HelperConfig) func(orders, answers *os.File) (lease.Process, error) {
+func startDeadman(helper conf.HelperConfig) func(orders, answers *os.File) (wire.Process, error) {
 	if helper.DeadmanSocket == "" {
 		return nil
 	}
-	return func(orders, answers *os.File) (lease.Process, error) {
+	return func(orders, answers *os.File) (wire.Process, error) {
 		return privsep.Client{Socket: helper.DeadmanSocket}.StartDeadman(orders, answers)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tarn/agent/conf"
+	"tarn/agent/deadman/wire"
 	"tarn/agent/lease"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -31,8 +32,8 @@ func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
 			cfg: conf.Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
 			count: metrics.NewAgent(prometheus.NewRegistry()).CountFence,
 		}
-		target := lease.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
-		deadman.Inherit([]lease.Armed{{Target: target, Deadline: 1}})
+		target := wire.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
+		deadman.Inherit([]wire.Armed{{Target: target, Deadline: 1}})
 		if l.fenced(target, errors.New("busy")); !l.fenceFailure().GetLasts() || l.fenceFailure().GetError() != "busy" {
 			t.Errorf("at first: %v", l.fenceFailure())
 		}

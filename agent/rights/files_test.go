@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/conf"
+	"tarn/agent/deadman/wire"
 	"tarn/agent/lease"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -20,7 +21,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
+		s.cfg = conf.Config{Clock: wire.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		resumed, err := s.load(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -33,7 +34,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 		return s, held
 	}
 	first, _ := start("one")
-	for id, right := range map[string]lease.Right{"standing": {Standing: true}, "leased": {Until: lease.BootTime() + time.Hour}, "ended": {Until: 1}} {
+	for id, right := range map[string]lease.Right{"standing": {Standing: true}, "leased": {Until: wire.BootTime() + time.Hour}, "ended": {Until: 1}} {
 		right.ReplicaID, right.Epoch = id, 1
 		if err := first.write(right, &tarnv1.Assignment{ReplicaId: id, Pool: "tank"}); err != nil {
 			t.Fatal(err)
@@ -68,7 +69,7 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 		"reverting": {&tarnv1.Assignment{Reverting: true}, false},
 	} {
 		s := &savedRights{dir: t.TempDir(), machine: "one", files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
+		s.cfg = conf.Config{Clock: wire.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		s.copied.dir, s.copied.host, s.copied.saved = t.TempDir(), "own", map[string]bool{"formerly": true}
 		right := lease.Right{Standing: true, Terms: lease.Terms{AfterBoot: true}}
 		right.ReplicaID, c.as.ReplicaId, c.as.Pool = id, id, "tank"
@@ -89,7 +90,7 @@ func TestMemberOfACopiedGroupWaitsAfterAnUpgradeAndABoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := &savedRights{dir: t.TempDir(), machine: "one", keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-	s.cfg = conf.Config{Clock: lease.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
+	s.cfg = conf.Config{Clock: wire.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 	s.copied.dir, s.copied.host, s.copied.saved = t.TempDir(), "own", map[string]bool{}
 	for _, c := range []struct {
 		id, group string

@@ -12,9 +12,9 @@ import (
 	"time"
 	"unsafe"
 
-	"golang.org/x/sys/unix"
+	"tarn/agent/deadman/wire"
 
-	"tarn/agent/lease"
+	"golang.org/x/sys/unix"
 )
 
 // outcome is what one way of using a file has lived through since it was last asked.
@@ -74,9 +74,9 @@ func (u *user) run(pause time.Duration) {
 // step opens the file anew after an error, as a program would.
 func (u *user) step() {
 	u.next++
-	began, record := lease.BootTime(), fmt.Appendf(nil, "%07d\n", u.next)
+	began, record := wire.BootTime(), fmt.Appendf(nil, "%07d\n", u.next)
 	err := u.write(record)
-	if took := lease.BootTime() - began; took > u.Longest {
+	if took := wire.BootTime() - began; took > u.Longest {
 		u.Began, u.Longest = began, took
 	}
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"tarn/agent/deadman/wire"
 	"tarn/agent/inventory"
 	"tarn/agent/lease"
 	"tarn/agent/naming"
@@ -270,7 +271,7 @@ func (r right) rights(host uint8, now time.Duration) *lease.Holder {
 func wantedShare(host, epoch uint8) lease.Share {
 	return lease.Share{
 		ShareID: modelShare, ReplicaID: hostNames[host], Epoch: uint64(epoch),
-		Target: lease.Target{Dataset: datasetOf(hostNames[host])},
+		Target: wire.Target{Dataset: datasetOf(hostNames[host])},
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 
 	"tarn/agent"
 	"tarn/agent/conf"
-	"tarn/agent/lease"
+	"tarn/agent/deadman"
+	"tarn/agent/deadman/wire"
 	inplace "tarn/agent/place"
 	"tarn/zfs/memzfs"
 )
@@ -65,7 +66,7 @@ func (w *world) startAgent(m *machine) {
 		Pools: pools, Offsite: offsite, Lease: conf.LeaseConfig{Duration: w.cluster.leaseTime()}, Logger: w.logger(p), Version: "sim",
 		Machine: m.bootID(), Clock: clock, Dial: p.dial, Engine: w.openEngine(h),
 		Socket: p.listen(agentPort), AdminSocket: p.listen(agentAdminPort), ViewSocket: p.listen(viewPort),
-		ConnectDeadman: func() (lease.Process, net.Conn) { return w.startDeadman(m, p, clock) },
+		ConnectDeadman: func() (wire.Process, net.Conn) { return w.startDeadman(m, p, clock) },
 	})
 	if err != nil && h.frozen {
 		p.close()
@@ -93,7 +94,7 @@ func (h *host) freeze() error {
 	return cmp.Or(setWritable(h.disk, true), os.MkdirAll(dir, 0o700), setWritable(dir, false))
 }
 
-func (w *world) startDeadman(m *machine, parent *process, clock func() time.Duration) (lease.Process, net.Conn) {
+func (w *world) startDeadman(m *machine, parent *process, clock func() time.Duration) (wire.Process, net.Conn) {
 	p := w.newProcess(m)
 	ours, theirs := parent.pipe(p.sockets)
 	m.host.mu.Lock()
@@ -102,7 +103,7 @@ func (w *world) startDeadman(m *machine, parent *process, clock func() time.Dura
 		p.Kill()
 	}
 	w.start(p, func(ctx context.Context) error {
-		return lease.RunDeadman(ctx, lease.RunConfig{
+		return deadman.Loop(ctx, deadman.LoopConfig{
 			In: theirs, Out: theirs, Socket: handoverSocket{p, m.address(deadmanPort)}, Fence: m.host.fence,
 			Clock: clock, Logger: w.logger(p).With("deadman", m.name),
 		})
@@ -121,7 +122,7 @@ func (h *host) killDeadmen() {
 
 // fence stands for the dead-man's commands. Like them, it fences a dataset in place only if root's record has it, and finds it
 // by its marks, since it may have been renamed.
-func (h *host) fence(_ context.Context, t lease.Target) error {
+func (h *host) fence(_ context.Context, t wire.Target) error {
 	if h.slow.Load() {
 		sleep(slowFenceTime)
 	}
@@ -146,7 +147,7 @@ func (h *host) importPool() {
 	}
 }
 
-// handoverSocket implements lease.HandoverSocket.
+// handoverSocket implements deadman.HandoverSocket.
 type handoverSocket struct {
 	deadman *process
 	address string

@@ -92,13 +92,13 @@ func (p *process) hasEnded() bool {
 	}
 }
 
-// Kill implements lease.Process. An agent that is to restart ends soonest.
+// Kill implements wire.Process. An agent that is to restart ends soonest.
 func (p *process) Kill() {
 	p.close()
 	p.cancel(agent.ErrRestart)
 }
 
-// Wait implements lease.Process.
+// Wait implements wire.Process.
 func (p *process) Wait() error {
 	<-p.done
 	return p.err

@@ -21,9 +21,9 @@ const (
 	sequential = "./raftfsm ./controlplane/reconcile"
 	// The daemon of a storage host, and those of its parts that have tests of their own.
 	daemon           = "./agent ./agent/workers ./agent/cloneguard ./agent/ring ./agent/inquiry ./agent/saved ./agent/rights"
-	concurrentOfGate = daemon + " ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus"
+	concurrentOfGate = daemon + " ./agent/deadman ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus"
 	// These packages have property tests, or generators of their own.
-	seeded = sequential + " ./agent/export ./agent/lease ./agent/offsite ./agent/replicate ./agent/retention ./agent/stream " +
+	seeded = sequential + " ./agent/deadman ./agent/export ./agent/lease ./agent/offsite ./agent/replicate ./agent/retention ./agent/stream " +
 		"./cmd/tarn/demo ./controlplane/api ./controlplane/assignment ./controlplane/consensus ./controlplane/gossip " +
 		"./controlplane/observe ./controlplane/policy ./controlplane/recovery ./controlplane/schedule ./controlplane/workflow " +
 		"./internal/asof ./zfs ./zfs/dirzfs/..."
@@ -146,7 +146,7 @@ type risk struct{ name, suites, dirs string }
 
 // risks has the choices for a large change. A file belongs to its nearest directory here.
 var risks = []risk{
-	{"leases, promotion, Raft", "sim chaos", "agent/lease controlplane/assignment controlplane/consensus controlplane/pair controlplane/reconcile"},
+	{"leases, promotion, Raft", "sim chaos", "agent/deadman agent/lease agent/rights controlplane/assignment controlplane/consensus controlplane/pair controlplane/reconcile"},
 	{"foreign exports, bind mounts", "servers-exports", "agent/ways"},
 	{"trees, mounts", "servers-tree", "agent/home agent/place agent/tree"},
 	{"exports, boot", "servers-clients kernel-exports", "agent/export agent/units deploy"},

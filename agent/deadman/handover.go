@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -10,17 +10,15 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"tarn/agent/deadman/wire"
 )
 
 // There is one dead-man per agent directory. A restarted agent starts a new one, which fetches the
 // deadlines from its predecessor over a socket and confirms them; then the predecessor exits. This
 // handover leaves no target unguarded, and keeps an old deadline from cutting a new lease short.
 
-const (
-	socketName = "deadman.sock"
-	// handoverPatience is the timeout after which a predecessor counts as stopped or dead.
-	handoverPatience = time.Second
-)
+const socketName = "deadman.sock"
 
 // HandoverSocket is where a dead-man meets its successor.
 type HandoverSocket interface {
@@ -58,7 +56,7 @@ func (dir socketIn) Listen(ctx context.Context) (listener net.Listener, err erro
 
 // inherit returns the deadlines of the dead-man that listens on socket. Normally there is no such
 // process, and the result is empty.
-func inherit(ctx context.Context, socket HandoverSocket, patience time.Duration, logger *slog.Logger) []Armed {
+func inherit(ctx context.Context, socket HandoverSocket, patience time.Duration, logger *slog.Logger) []wire.Armed {
 	armed, err := requestHandover(ctx, socket, patience)
 	switch {
 	case err == nil:
@@ -69,7 +67,7 @@ func inherit(ctx context.Context, socket HandoverSocket, patience time.Duration,
 	return armed
 }
 
-func requestHandover(ctx context.Context, socket HandoverSocket, patience time.Duration) ([]Armed, error) {
+func requestHandover(ctx context.Context, socket HandoverSocket, patience time.Duration) ([]wire.Armed, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	conn, err := socket.Dial(ctx)
@@ -80,7 +78,7 @@ func requestHandover(ctx context.Context, socket HandoverSocket, patience time.D
 	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
 		return nil, fmt.Errorf("reach earlier dead-man: %w", err)
 	}
-	if err := writeLine(conn, order{HandOver: true}); err != nil {
+	if err := wire.WriteLine(conn, wire.Order{HandOver: true}); err != nil {
 		return nil, err
 	}
 	a, err := readAnswer(conn)
@@ -88,16 +86,16 @@ func requestHandover(ctx context.Context, socket HandoverSocket, patience time.D
 		return nil, err
 	}
 	// The predecessor exits only after it has read this confirmation.
-	return a.Armed, writeLine(conn, order{HandOver: true})
+	return a.Armed, wire.WriteLine(conn, wire.Order{HandOver: true})
 }
 
-func readAnswer(conn net.Conn) (a answer, err error) {
-	scanner := lines(conn)
+func readAnswer(conn net.Conn) (a wire.Answer, err error) {
+	scanner := wire.Lines(conn)
 	if !scanner.Scan() {
-		return answer{}, fmt.Errorf("earlier dead-man hung up: %w", scanner.Err())
+		return wire.Answer{}, fmt.Errorf("earlier dead-man hung up: %w", scanner.Err())
 	}
 	if err := json.Unmarshal(scanner.Bytes(), &a); err != nil {
-		return answer{}, fmt.Errorf("%w: %w", errMessage, err)
+		return wire.Answer{}, fmt.Errorf("%w: %w", wire.ErrMessage, err)
 	}
 	return a, nil
 }
@@ -126,11 +124,11 @@ func (h *deadmanLoop) accept(ctx context.Context, listener net.Listener) {
 // dead-man keeps guarding.
 func (h *deadmanLoop) serve(ctx context.Context, conn net.Conn) {
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(handoverPatience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(wire.HandoverPatience)); err != nil {
 		return
 	}
-	scanner := lines(conn)
-	next := handover{list: make(chan []Armed, 1), taken: make(chan struct{})}
+	scanner := wire.Lines(conn)
+	next := handover{list: make(chan []wire.Armed, 1), taken: make(chan struct{})}
 	if !isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
 		return
 	}
@@ -139,7 +137,7 @@ func (h *deadmanLoop) serve(ctx context.Context, conn net.Conn) {
 	case <-ctx.Done():
 		return
 	}
-	if err := writeLine(conn, answer{Armed: <-next.list}); err != nil {
+	if err := wire.WriteLine(conn, wire.Answer{Armed: <-next.list}); err != nil {
 		return
 	}
 	if isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
@@ -151,7 +149,7 @@ func isHandoverOrder(read bool, line []byte) bool {
 	if !read {
 		return false
 	}
-	o, err := decodeOrder(line)
+	o, err := wire.DecodeOrder(line)
 	return err == nil && o.HandOver
 }
 

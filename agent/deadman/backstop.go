@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"encoding/json"
@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"tarn/internal/durable"
+	"tarn/agent/deadman/wire"
 )
 
 // Backstop cuts off clients when the dead-man process itself is stopped or dead. It is given the
@@ -33,32 +33,10 @@ type Backstop interface {
 // errNotYet means that the backstop is still being set up, which is not a failure.
 var errNotYet = errors.New("is being set")
 
-// Backing selects the backstop of a host's dead-man. At most one of its fields is set.
-type Backing struct {
-	Watchdog *WatchdogConfig `json:"watchdog,omitempty"`
-	Filter   *FilterConfig   `json:"filter,omitempty"`
-}
-
-// backingFile is the file in the agent's directory that holds the Backing. It is a file because the
-// dead-man may also be started by a later agent, or by hand.
-const backingFile = "backing.json"
-
-// Configure writes b to the agent's directory dir. It takes effect when the next dead-man starts.
-func Configure(dir string, b Backing) error {
-	data, err := json.Marshal(b)
-	if err != nil {
-		return fmt.Errorf("encode backing: %w", err)
-	}
-	if err := durable.Replace(filepath.Join(dir, backingFile), append(data, '\n')); err != nil {
-		return fmt.Errorf("configure dead-man: %w", err)
-	}
-	return nil
-}
-
 // loadBackstop returns the backstop that is configured in dir, or nil if there is none. An unreadable
 // configuration yields a brokenBackstop, so that the dead-man still runs.
 func loadBackstop(dir string, logger *slog.Logger) Backstop {
-	data, err := os.ReadFile(filepath.Join(dir, backingFile))
+	data, err := os.ReadFile(filepath.Join(dir, wire.BackingFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -74,13 +52,13 @@ func loadBackstop(dir string, logger *slog.Logger) Backstop {
 	return nil
 }
 
-func decodeBacking(data []byte, err error) (Backing, error) {
+func decodeBacking(data []byte, err error) (wire.Backing, error) {
 	if err != nil {
-		return Backing{}, fmt.Errorf("read backing: %w", err)
+		return wire.Backing{}, fmt.Errorf("read backing: %w", err)
 	}
-	var b Backing
+	var b wire.Backing
 	if err := json.Unmarshal(data, &b); err != nil {
-		return Backing{}, fmt.Errorf("decode backing: %w", err)
+		return wire.Backing{}, fmt.Errorf("decode backing: %w", err)
 	}
 	if b.Watchdog != nil {
 		err = b.Watchdog.Validate()

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -9,12 +9,14 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"tarn/agent/deadman/wire"
 )
 
-// DeadmanMain is the main function of the dead-man process. It reads orders from standard input,
+// runProcess is the main function of the dead-man process. It reads orders from standard input,
 // answers on standard output, and uses dir for the handover. It ignores the usual termination signals,
 // and returns when its input has ended and all armed targets are fenced.
-func DeadmanMain(dir string, fence func(lapse context.Context, t Target, grace time.Duration) error, logger *slog.Logger) error {
+func runProcess(dir string, fence func(lapse context.Context, t wire.Target, grace time.Duration) error, logger *slog.Logger) error {
 	// SIGPIPE is ignored too, because the agent's death closes the pipes that this process writes to.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	if err := shield(); err != nil {
@@ -23,9 +25,9 @@ func DeadmanMain(dir string, fence func(lapse context.Context, t Target, grace t
 	out := newReplies(os.Stdout)
 	defer out.close()
 	var grace atomic.Int64
-	return RunDeadman(context.Background(), RunConfig{
+	return Loop(context.Background(), LoopConfig{
 		In: os.Stdin, Out: out, Dir: dir, Backstop: loadBackstop(dir, logger), Logger: logger,
-		Fence: func(lapse context.Context, t Target) error { return fence(lapse, t, time.Duration(grace.Load())) },
+		Fence: func(lapse context.Context, t wire.Target) error { return fence(lapse, t, time.Duration(grace.Load())) },
 		Grace: func(d time.Duration) { grace.Store(int64(d)) },
 	})
 }

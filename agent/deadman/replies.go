@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -6,10 +6,12 @@ import (
 	"io"
 	"log/slog"
 	"time"
+
+	"tarn/agent/deadman/wire"
 )
 
-// RunConfig configures RunDeadman, the main loop of the dead-man process.
-type RunConfig struct {
+// LoopConfig configures Loop, the main loop of the dead-man process.
+type LoopConfig struct {
 	// In carries the agent's orders, and Out the answers. EOF on In means that the agent is gone;
 	// armed targets are then still fenced at their deadlines, not earlier.
 	In  io.Reader
@@ -24,7 +26,7 @@ type RunConfig struct {
 	// Fence makes a target unreachable for writers. It is retried until it returns nil, so it must be
 	// idempotent, and succeed for a target that is gone. All attempts get the same context. It ends when the
 	// target is renewed or forgotten, and before the agent has the confirmation of that.
-	Fence func(lapse context.Context, t Target) error
+	Fence func(lapse context.Context, t wire.Target) error
 	// Grace, if set, is told how long the leader waits after a deadline.
 	Grace func(time.Duration)
 	// Backstop enforces the deadlines if the dead-man cannot. It may be nil.
@@ -50,11 +52,11 @@ const (
 var errGaveUp = errors.New("targets could not be fenced")
 
 type deadmanLoop struct {
-	config RunConfig
-	armed  map[Target]time.Duration
-	busy   map[Target]bool
-	retry  map[Target]time.Duration
-	lapses map[Target]lapse
+	config LoopConfig
+	armed  map[wire.Target]time.Duration
+	busy   map[wire.Target]bool
+	retry  map[wire.Target]time.Duration
+	lapses map[wire.Target]lapse
 	// lead is how long before its deadline a target is fenced. trouble is the backstop's last error.
 	lead    time.Duration
 	trouble string
@@ -69,7 +71,7 @@ type deadmanLoop struct {
 	answerBy   time.Duration
 	hold       bool
 
-	orders   chan order
+	orders   chan wire.Order
 	fenced   chan fenceResult
 	handover chan handover
 }
@@ -81,7 +83,7 @@ type lapse struct {
 }
 
 type fenceResult struct {
-	target Target
+	target wire.Target
 	lapse  context.Context
 	err    error
 }
@@ -89,30 +91,30 @@ type fenceResult struct {
 // handover is a successor's request for the deadlines. The main loop sends them on list; taken is
 // closed when the successor has confirmed them.
 type handover struct {
-	list  chan []Armed
+	list  chan []wire.Armed
 	taken chan struct{}
 }
 
-// RunDeadman runs the dead-man: it fences each target at its deadline unless a later deadline arrives
+// Loop runs the dead-man: it fences each target at its deadline unless a later deadline arrives
 // first. It begins by inheriting the deadlines of a predecessor in Dir. It returns nil when In has
 // ended and nothing is armed, or after the handover to a successor. The goroutine that reads In runs
 // until In ends.
-func RunDeadman(ctx context.Context, config RunConfig) error {
+func Loop(ctx context.Context, config LoopConfig) error {
 	if config.Clock == nil {
-		config.Clock = BootTime
+		config.Clock = wire.BootTime
 	}
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
 	if config.Patience == 0 {
-		config.Patience = handoverPatience
+		config.Patience = wire.HandoverPatience
 	}
 	if config.Socket == nil && config.Dir != "" {
 		config.Socket = socketIn(config.Dir)
 	}
 	h := &deadmanLoop{
-		config: config, armed: map[Target]time.Duration{}, busy: map[Target]bool{}, retry: map[Target]time.Duration{},
-		lapses: map[Target]lapse{}, orders: make(chan order), fenced: make(chan fenceResult, 1), handover: make(chan handover),
+		config: config, armed: map[wire.Target]time.Duration{}, busy: map[wire.Target]bool{}, retry: map[wire.Target]time.Duration{},
+		lapses: map[wire.Target]lapse{}, orders: make(chan wire.Order), fenced: make(chan fenceResult, 1), handover: make(chan handover),
 	}
 	if config.Backstop != nil {
 		h.lead = config.Backstop.Lead()
@@ -129,7 +131,7 @@ func RunDeadman(ctx context.Context, config RunConfig) error {
 			h.raise(inherited)
 			h.told = true
 			// The agent passes them to the next dead-man, in case this one dies without a handover.
-			h.answer(answer{Armed: inherited})
+			h.answer(wire.Answer{Armed: inherited})
 		}
 		stop, err := h.listen(ctx)
 		if err != nil {
@@ -145,9 +147,9 @@ func RunDeadman(ctx context.Context, config RunConfig) error {
 // read decodes orders from In and sends them to the main loop until In ends.
 func (h *deadmanLoop) read(ctx context.Context) {
 	defer close(h.orders)
-	scanner := lines(h.config.In)
+	scanner := wire.Lines(h.config.In)
 	for scanner.Scan() {
-		o, err := decodeOrder(scanner.Bytes())
+		o, err := wire.DecodeOrder(scanner.Bytes())
 		if err != nil {
 			h.config.Logger.Error("dead-man ignores an order", "err", err)
 			continue
@@ -226,7 +228,7 @@ func (h *deadmanLoop) updateBackstop() time.Duration {
 	if trouble != h.trouble {
 		h.trouble = trouble
 		h.config.Logger.Warn("what backs the dead-man changed", "trouble", trouble)
-		h.answer(answer{Backed: &backed{Trouble: trouble}})
+		h.answer(wire.Answer{Backed: &wire.Backed{Trouble: trouble}})
 	}
 	if pause <= 0 {
 		return time.Hour
@@ -237,7 +239,7 @@ func (h *deadmanLoop) updateBackstop() time.Duration {
 // obey applies an order and queues its confirmation. The confirmation waits until the backstop has the
 // deadlines, because the agent may start serving at once, and both processes could be stopped right
 // after that.
-func (h *deadmanLoop) obey(o order) {
+func (h *deadmanLoop) obey(o wire.Order) {
 	h.told = true
 	if len(h.unanswered) == 0 {
 		h.answerBy = h.config.Clock() + answerWithin
@@ -254,7 +256,7 @@ func (h *deadmanLoop) obey(o order) {
 }
 
 // endLapse stops the attempts to fence a target, and the work that they have left running.
-func (h *deadmanLoop) endLapse(t Target) {
+func (h *deadmanLoop) endLapse(t wire.Target) {
 	if l, lasts := h.lapses[t]; lasts {
 		l.end()
 	}
@@ -263,7 +265,7 @@ func (h *deadmanLoop) endLapse(t Target) {
 }
 
 // lapseOf returns the context of a target's lapse, which it begins if necessary.
-func (h *deadmanLoop) lapseOf(ctx context.Context, t Target) context.Context {
+func (h *deadmanLoop) lapseOf(ctx context.Context, t wire.Target) context.Context {
 	l, lasts := h.lapses[t]
 	if !lasts {
 		l.ctx, l.end = context.WithCancel(ctx)
@@ -277,14 +279,14 @@ func (h *deadmanLoop) confirm() {
 		return
 	}
 	for _, sequence := range h.unanswered {
-		h.answer(answer{Sequence: sequence})
+		h.answer(wire.Answer{Sequence: sequence})
 	}
 	h.unanswered = h.unanswered[:0]
 }
 
 // raise extends deadlines and never shortens one, so a delayed order is harmless. An extension ends
 // the lapse: the agent has served in between, so a new failure to fence is reported again.
-func (h *deadmanLoop) raise(armed []Armed) {
+func (h *deadmanLoop) raise(armed []wire.Armed) {
 	for _, a := range armed {
 		if a.Deadline > h.armed[a.Target] {
 			h.endLapse(a.Target)
@@ -293,10 +295,10 @@ func (h *deadmanLoop) raise(armed []Armed) {
 	}
 }
 
-func (h *deadmanLoop) list() []Armed {
-	all := make([]Armed, 0, len(h.armed))
+func (h *deadmanLoop) list() []wire.Armed {
+	all := make([]wire.Armed, 0, len(h.armed))
 	for t, d := range h.armed {
-		all = append(all, Armed{Target: t, Deadline: d})
+		all = append(all, wire.Armed{Target: t, Deadline: d})
 	}
 	return all
 }
@@ -322,7 +324,7 @@ func (h *deadmanLoop) fenceExpired(ctx context.Context) time.Duration {
 	return wait
 }
 
-func (h *deadmanLoop) fence(ctx, lapse context.Context, t Target) {
+func (h *deadmanLoop) fence(ctx, lapse context.Context, t wire.Target) {
 	err := h.config.Fence(lapse, t)
 	select {
 	case h.fenced <- fenceResult{t, lapse, err}:
@@ -339,7 +341,7 @@ func (h *deadmanLoop) settle(r fenceResult) {
 	if r.err != nil {
 		if h.retry[r.target] == 0 {
 			h.config.Logger.Error("dead-man could not fence", "dataset", r.target.Dataset, "err", r.err)
-			h.answer(answer{Fenced: &r.target, Error: r.err.Error()})
+			h.answer(wire.Answer{Fenced: &r.target, Error: r.err.Error()})
 		}
 		h.retry[r.target] = h.config.Clock() + fenceRetry
 		return
@@ -349,7 +351,7 @@ func (h *deadmanLoop) settle(r fenceResult) {
 	}
 	h.endLapse(r.target)
 	h.config.Logger.Warn("dead-man fenced at the end of the lease", "dataset", r.target.Dataset)
-	h.answer(answer{Fenced: &r.target})
+	h.answer(wire.Answer{Fenced: &r.target})
 }
 
 func (h *deadmanLoop) allOverdue() bool {
@@ -363,8 +365,8 @@ func (h *deadmanLoop) allOverdue() bool {
 }
 
 // answer writes a to the agent. An error is only logged, since the dead-man must outlive the agent.
-func (h *deadmanLoop) answer(a answer) {
-	if err := writeLine(h.config.Out, a); err != nil {
+func (h *deadmanLoop) answer(a wire.Answer) {
+	if err := wire.WriteLine(h.config.Out, a); err != nil {
 		h.config.Logger.Debug("dead-man has nobody to answer", "err", err)
 	}
 }

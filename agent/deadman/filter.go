@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"bytes"
@@ -7,37 +7,13 @@ import (
 	"fmt"
 	"log/slog"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"tarn/agent/deadman/wire"
 )
-
-// FilterConfig configures the backstop that uses the kernel's packet filter (nftables) to block the
-// ports of an NFS server.
-type FilterConfig struct {
-	// Nft is the absolute path of the nft program, followed by any leading arguments.
-	Nft []string `json:"nft"`
-	// Ports are the TCP and UDP ports that are reachable only while a lease lasts.
-	Ports []int `json:"ports"`
-}
-
-// Validate checks that there is a program and at least one port.
-func (c FilterConfig) Validate() error {
-	if len(c.Nft) == 0 || !filepath.IsAbs(c.Nft[0]) {
-		return errors.New("packet filter: the nft program is needed with its absolute path")
-	}
-	if len(c.Ports) == 0 {
-		return errors.New("packet filter: at least one port is needed")
-	}
-	for _, p := range c.Ports {
-		if p < 1 || p > 65535 {
-			return fmt.Errorf("packet filter: port %d is not 1 to 65535", p)
-		}
-	}
-	return nil
-}
 
 // filterPatience is the timeout of one run of nft. It is subtracted from the lifetime of the set's
 // elements, because the run may take that long to add them.
@@ -56,7 +32,7 @@ const filterUnsure = 2*filterPatience + deadlinePoll
 // if every process of the host is stopped or dead, which also blocks established connections. While
 // nothing is armed the filter is removed, because no lease needs guarding.
 type filter struct {
-	config FilterConfig
+	config wire.FilterConfig
 	logger *slog.Logger
 	run    func(text string) error
 	unsure time.Duration // filterUnsure
@@ -77,7 +53,7 @@ type filterState struct {
 	until        time.Duration
 }
 
-func newFilter(config FilterConfig, logger *slog.Logger) *filter {
+func newFilter(config wire.FilterConfig, logger *slog.Logger) *filter {
 	f := &filter{config: config, logger: logger, unsure: filterUnsure}
 	f.run = f.nft
 	return f
@@ -92,7 +68,7 @@ func (f *filter) Guard(_, _, last time.Duration, armed bool) (time.Duration, err
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.sure == 0 {
-		f.sure = BootTime() + f.unsure
+		f.sure = wire.BootTime() + f.unsure
 	}
 	if !f.running && f.have == want && f.err == nil && f.since >= f.sure {
 		return 0, nil
@@ -135,12 +111,12 @@ func (f *filter) Leave(clean bool) {
 func (f *filter) set(want filterState) {
 	text := f.open()
 	if want.armed {
-		left := want.until - BootTime()
+		left := want.until - wire.BootTime()
 		text = f.close(left-filterPatience, time.Now().Add(left))
 	}
-	began := BootTime()
+	began := wire.BootTime()
 	err := f.run(text)
-	if took := BootTime() - began; want.armed && err == nil && took > filterPatience {
+	if took := wire.BootTime() - began; want.armed && err == nil && took > filterPatience {
 		// nft was delayed, so it may have admitted clients beyond the end of the lease.
 		err = errors.Join(fmt.Errorf("nft took %s", took), f.run(f.close(0, time.Now())))
 	}

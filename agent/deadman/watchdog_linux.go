@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"errors"
@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"tarn/agent/deadman/wire"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,7 +25,7 @@ const magicClose = 0x0100
 
 var errDog = errors.New("not a watchdog that can be used")
 
-func openDog(config WatchdogConfig) (dog, error) {
+func openDog(config wire.WatchdogConfig) (dog, error) {
 	// O_NONBLOCK is for the named pipe that tests use; devices ignore it.
 	file, err := os.OpenFile(config.Device, os.O_WRONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -80,7 +82,7 @@ func (d *dogFile) Release(calm bool) error {
 
 // checkDog checks that the device exists and can be disarmed. It does not open the device, because
 // that would arm it.
-func checkDog(config WatchdogConfig) error {
+func checkDog(config wire.WatchdogConfig) error {
 	info, err := os.Stat(config.Device)
 	if err != nil {
 		return fmt.Errorf("look at watchdog: %w", err)

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -9,6 +9,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tarn/agent/deadman/wire"
+	"tarn/agent/lease"
 )
 
 // standIn is a dead-man without a process: it confirms orders until it is told to be stuck.
@@ -29,13 +32,13 @@ func (p *standIn) Kill() {
 
 // answer confirms the first so many orders.
 func (p *standIn) answer(first int) {
-	scanner := lines(p.orders)
+	scanner := wire.Lines(p.orders)
 	for range first {
-		var o order
+		var o wire.Order
 		if !scanner.Scan() || json.Unmarshal(scanner.Bytes(), &o) != nil {
 			return
 		}
-		_ = writeLine(p.answers, answer{Sequence: o.Sequence})
+		_ = wire.WriteLine(p.answers, wire.Answer{Sequence: o.Sequence})
 	}
 }
 
@@ -46,7 +49,7 @@ func TestStuckDeadmanWithoutReplacementStays(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var deadman *standIn
 		tried := make(chan struct{}, 100)
-		d, err := NewDeadman(DeadmanConfig{Patience: 2 * time.Second, Start: func(orders, answers *os.File) (Process, error) {
+		d, err := lease.NewDeadman(lease.DeadmanConfig{Patience: 2 * time.Second, Start: func(orders, answers *os.File) (wire.Process, error) {
 			if tried <- struct{}{}; deadman != nil {
 				return nil, errors.New("no room for another process")
 			}
@@ -59,11 +62,11 @@ func TestStuckDeadmanWithoutReplacementStays(t *testing.T) {
 		}
 		done := make(chan error, 1)
 		go func() { done <- d.Run(ctx) }()
-		target := Target{PoolDir: "/p", Dataset: "p/a"}
-		if err := d.Arm(ctx, []Armed{{Target: target, Deadline: BootTime() + time.Hour}}); err != nil {
+		target := wire.Target{PoolDir: "/p", Dataset: "p/a"}
+		if err := d.Arm(ctx, []wire.Armed{{Target: target, Deadline: wire.BootTime() + time.Hour}}); err != nil {
 			t.Fatal(err)
 		}
-		if err := d.Arm(ctx, []Armed{{Target: target, Deadline: BootTime() + 2*time.Hour}}); err == nil {
+		if err := d.Arm(ctx, []wire.Armed{{Target: target, Deadline: wire.BootTime() + 2*time.Hour}}); err == nil {
 			t.Fatal("a stuck dead-man confirmed")
 		}
 		if !armed {

@@ -1,4 +1,4 @@
-package lease
+package wire
 
 import (
 	"bufio"
@@ -42,9 +42,9 @@ type Armed struct {
 	Deadline time.Duration `json:"deadline"`
 }
 
-// order is a message from the agent to the dead-man, sent as one line of JSON. Arm extends deadlines
+// Order is a message from the agent to the dead-man, sent as one line of JSON. Arm extends deadlines
 // and Forget removes targets; if both are set, Arm is applied first.
-type order struct {
+type Order struct {
 	Sequence uint64   `json:"seq"`
 	Arm      []Armed  `json:"arm,omitempty"`
 	Forget   []Target `json:"forget,omitempty"`
@@ -54,9 +54,9 @@ type order struct {
 	HandOver bool `json:"hand_over,omitempty"`
 }
 
-// answer is a message from the dead-man. It confirms an order, lists deadlines, or reports a fenced
+// Answer is a message from the dead-man. It confirms an order, lists deadlines, or reports a fenced
 // target or the state of the backstop.
-type answer struct {
+type Answer struct {
 	Sequence uint64  `json:"seq,omitempty"`
 	Fenced   *Target `json:"fenced,omitempty"`
 	Error    string  `json:"error,omitempty"`
@@ -64,37 +64,49 @@ type answer struct {
 	// the agent.
 	Armed []Armed `json:"armed,omitempty"`
 	// Backed is set when the state of the backstop has changed.
-	Backed *backed `json:"backed,omitempty"`
+	Backed *Backed `json:"backed,omitempty"`
 }
 
-// backed is the state of the dead-man's backstop. An empty Trouble means that it works.
-type backed struct {
+// Err returns the failure of the fence that the answer reports, or nil.
+func (a Answer) Err() error {
+	if a.Error == "" {
+		return nil
+	}
+	return errors.New(a.Error)
+}
+
+// Backed is the state of the dead-man's backstop. An empty Trouble means that it works.
+type Backed struct {
 	Trouble string `json:"trouble,omitempty"`
 }
 
-// maxLine bounds one message: room for 10,000 targets.
-const maxLine = 4 << 20
+// HandoverPatience is the timeout after which a dead-man's predecessor counts as stopped or dead.
+const HandoverPatience = time.Second
 
-var errMessage = errors.New("bad message")
+// MaxLine bounds one message: room for 10,000 targets.
+const MaxLine = 4 << 20
 
-// decodeOrder parses and validates one order. It rejects relative pool directories and dataset names
+// ErrMessage means that a message cannot be read, or is not allowed.
+var ErrMessage = errors.New("bad message")
+
+// DecodeOrder parses and validates one order. It rejects relative pool directories and dataset names
 // that would escape from the pool, so that the dead-man never acts on other paths.
-func decodeOrder(line []byte) (order, error) {
-	var o order
+func DecodeOrder(line []byte) (Order, error) {
+	var o Order
 	if err := json.Unmarshal(line, &o); err != nil {
-		return order{}, fmt.Errorf("%w: %w", errMessage, err)
+		return Order{}, fmt.Errorf("%w: %w", ErrMessage, err)
 	}
 	for _, a := range o.Arm {
 		if err := a.check(); err != nil {
-			return order{}, err
+			return Order{}, err
 		}
 		if a.Deadline <= 0 {
-			return order{}, fmt.Errorf("%w: deadline %d of %s", errMessage, a.Deadline, a.Dataset)
+			return Order{}, fmt.Errorf("%w: deadline %d of %s", ErrMessage, a.Deadline, a.Dataset)
 		}
 	}
 	for _, t := range o.Forget {
 		if err := t.check(); err != nil {
-			return order{}, err
+			return Order{}, err
 		}
 	}
 	return o, nil
@@ -102,29 +114,31 @@ func decodeOrder(line []byte) (order, error) {
 
 func (t Target) check() error {
 	if strings.ContainsFunc(t.Engine, func(r rune) bool { return r < 'a' || r > 'z' }) {
-		return fmt.Errorf("%w: engine %q", errMessage, t.Engine)
+		return fmt.Errorf("%w: engine %q", ErrMessage, t.Engine)
 	}
 	if (t.Engine == "" || t.PoolDir != "") && (!filepath.IsAbs(t.PoolDir) || filepath.Clean(t.PoolDir) != t.PoolDir) {
-		return fmt.Errorf("%w: pool directory %q is not a clean absolute path", errMessage, t.PoolDir)
+		return fmt.Errorf("%w: pool directory %q is not a clean absolute path", ErrMessage, t.PoolDir)
 	}
 	if strings.ContainsAny(t.Replica, "/.\x00") {
-		return fmt.Errorf("%w: replica %q", errMessage, t.Replica)
+		return fmt.Errorf("%w: replica %q", ErrMessage, t.Replica)
 	}
 	for part := range strings.SplitSeq(t.Dataset, "/") {
 		if part == "" || part == "." || part == ".." || strings.ContainsAny(part, "\x00\\@#") {
-			return fmt.Errorf("%w: dataset name %q", errMessage, t.Dataset)
+			return fmt.Errorf("%w: dataset name %q", ErrMessage, t.Dataset)
 		}
 	}
 	return nil
 }
 
-func lines(r io.Reader) *bufio.Scanner {
+// Lines reads messages, one on each line.
+func Lines(r io.Reader) *bufio.Scanner {
 	s := bufio.NewScanner(r)
-	s.Buffer(make([]byte, 0, 4096), maxLine)
+	s.Buffer(make([]byte, 0, 4096), MaxLine)
 	return s
 }
 
-func writeLine(w io.Writer, message any) error {
+// WriteLine sends one message.
+func WriteLine(w io.Writer, message any) error {
 	data, err := json.Marshal(message)
 	if err != nil {
 		return fmt.Errorf("encode message: %w", err)
@@ -133,4 +147,12 @@ func writeLine(w io.Writer, message any) error {
 		return fmt.Errorf("write message: %w", err)
 	}
 	return nil
+}
+
+// Process is a running dead-man process.
+type Process interface {
+	// Wait blocks until the process has exited. It is called once.
+	Wait() error
+	// Kill kills the process without waiting for it to exit.
+	Kill()
 }

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"bufio"
@@ -12,12 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/deadman/wire"
+
 	"golang.org/x/sys/unix"
 )
 
 // softdog loads the kernel's own watchdog, told to say in the kernel's log that it would
 // reset the machine instead of doing so.
-func softdog(t *testing.T) WatchdogConfig {
+func softdog(t *testing.T) wire.WatchdogConfig {
 	t.Helper()
 	if os.Getenv("TARN_VM") == "" {
 		t.Skip("loads a watchdog's driver: runs in the virtual machine of test/vm (make suite-kernel-watchdog)")
@@ -25,7 +27,7 @@ func softdog(t *testing.T) WatchdogConfig {
 	if out, err := exec.Command("modprobe", "softdog", "soft_noboot=1").CombinedOutput(); err != nil {
 		t.Fatalf("modprobe softdog: %v: %s", err, out)
 	}
-	c := WatchdogConfig{Device: "/dev/watchdog0", Timeout: 4 * time.Second}
+	c := wire.WatchdogConfig{Device: "/dev/watchdog0", Timeout: 4 * time.Second}
 	until(t, "there", func() bool { _, err := os.Stat(c.Device); return err == nil })
 	return c
 }
@@ -81,7 +83,7 @@ func TestWatchdogsDriver(t *testing.T) {
 	}
 	t.Run("called off", func(t *testing.T) {
 		dir := t.TempDir()
-		if err := Configure(dir, Backing{Watchdog: &config}); err != nil {
+		if err := wire.Configure(dir, wire.Backing{Watchdog: &config}); err != nil {
 			t.Fatal(err)
 		}
 		pool, target := mountedTarget(t)
@@ -99,7 +101,7 @@ func TestWatchdogsDriver(t *testing.T) {
 	})
 	t.Run("bites", func(t *testing.T) {
 		dir := t.TempDir()
-		if err := Configure(dir, Backing{Watchdog: &config}); err != nil {
+		if err := wire.Configure(dir, wire.Backing{Watchdog: &config}); err != nil {
 			t.Fatal(err)
 		}
 		pool, target := mountedTarget(t)

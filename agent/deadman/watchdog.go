@@ -1,32 +1,12 @@
-package lease
+package deadman
 
 import (
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"time"
+
+	"tarn/agent/deadman/wire"
 )
-
-// WatchdogConfig configures the backstop that uses a watchdog device, which resets the host unless it
-// is fed.
-type WatchdogConfig struct {
-	// Device is the path of the device, such as /dev/watchdog.
-	Device string `json:"device"`
-	// Timeout is how long after the last feeding the host is reset, in whole seconds from 1 s to 1
-	// min.
-	Timeout time.Duration `json:"timeout"`
-}
-
-// Validate checks that the path is absolute and that the timeout is in the allowed range.
-func (c WatchdogConfig) Validate() error {
-	if !filepath.IsAbs(c.Device) || filepath.Clean(c.Device) != c.Device {
-		return fmt.Errorf("watchdog %q is not a clean absolute path", c.Device)
-	}
-	if c.Timeout < time.Second || c.Timeout%time.Second != 0 || c.Timeout > time.Minute {
-		return fmt.Errorf("watchdog timeout is %s, 1s to 1m in whole seconds are allowed", c.Timeout)
-	}
-	return nil
-}
 
 // dog is an open watchdog device. Opening the device arms it.
 type dog interface {
@@ -38,13 +18,13 @@ type dog interface {
 }
 
 // openFunc opens a watchdog device and sets its timeout. It fails if the device chooses a longer one.
-type openFunc func(WatchdogConfig) (dog, error)
+type openFunc func(wire.WatchdogConfig) (dog, error)
 
 // watchdog is a Backstop that feeds a watchdog device as long as every lease has more time left than
 // the device's timeout. If the dead-man stops, dies or cannot fence, the host is therefore reset
 // before the first lease ends. The device is armed only while a lease is held.
 type watchdog struct {
-	config WatchdogConfig
+	config wire.WatchdogConfig
 	open   openFunc
 	logger *slog.Logger
 	dog    dog // nil while the device is not armed
@@ -53,7 +33,7 @@ type watchdog struct {
 	stray time.Duration
 }
 
-func newWatchdog(config WatchdogConfig, open openFunc, logger *slog.Logger) *watchdog {
+func newWatchdog(config wire.WatchdogConfig, open openFunc, logger *slog.Logger) *watchdog {
 	return &watchdog{config: config, open: open, logger: logger}
 }
 

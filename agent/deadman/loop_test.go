@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -11,25 +11,27 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tarn/agent/deadman/wire"
 )
 
 // bench is a dead-man in a bubble: orders go in, fenced targets and when come out.
 type bench struct {
 	t       *testing.T
 	in      *io.PipeWriter
-	answers chan answer
+	answers chan wire.Answer
 	done    chan error
 	start   time.Time
 
 	mu     sync.Mutex
-	fenced map[Target]time.Duration
+	fenced map[wire.Target]time.Duration
 	fail   error
 	hang   chan struct{}
 }
 
 func (b *bench) now() time.Duration { return time.Hour + time.Since(b.start) }
 
-func (b *bench) fence(_ context.Context, t Target) error {
+func (b *bench) fence(_ context.Context, t wire.Target) error {
 	b.mu.Lock()
 	hang, err := b.hang, b.fail
 	b.mu.Unlock()
@@ -44,7 +46,7 @@ func (b *bench) fence(_ context.Context, t Target) error {
 	return err
 }
 
-func (b *bench) at(t Target) time.Duration {
+func (b *bench) at(t wire.Target) time.Duration {
 	synctest.Wait()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,16 +57,16 @@ func newBench(t *testing.T) *bench {
 	t.Helper()
 	in, w := io.Pipe()
 	r, out := io.Pipe()
-	b := &bench{t: t, in: w, answers: make(chan answer, 100), done: make(chan error, 1), start: time.Now(), fenced: map[Target]time.Duration{}}
+	b := &bench{t: t, in: w, answers: make(chan wire.Answer, 100), done: make(chan error, 1), start: time.Now(), fenced: map[wire.Target]time.Duration{}}
 	go func() {
-		b.done <- RunDeadman(context.Background(), RunConfig{In: in, Out: out, Fence: b.fence, Clock: b.now})
+		b.done <- Loop(context.Background(), LoopConfig{In: in, Out: out, Fence: b.fence, Clock: b.now})
 		_ = in.Close()
 		_ = out.Close()
 	}()
 	go func() {
-		scanner := lines(r)
+		scanner := wire.Lines(r)
 		for scanner.Scan() {
-			var a answer
+			var a wire.Answer
 			if json.Unmarshal(scanner.Bytes(), &a) == nil {
 				b.answers <- a
 			}
@@ -73,9 +75,9 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
-func (b *bench) order(o order) {
+func (b *bench) order(o wire.Order) {
 	b.t.Helper()
-	if err := writeLine(b.in, o); err != nil {
+	if err := wire.WriteLine(b.in, o); err != nil {
 		b.t.Fatal(err)
 	}
 	if a := <-b.answers; a.Sequence != o.Sequence {
@@ -83,12 +85,12 @@ func (b *bench) order(o order) {
 	}
 }
 
-func (b *bench) arm(seq uint64, t Target, deadline time.Duration) {
+func (b *bench) arm(seq uint64, t wire.Target, deadline time.Duration) {
 	b.t.Helper()
-	b.order(order{Sequence: seq, Arm: []Armed{{Target: t, Deadline: deadline}}})
+	b.order(wire.Order{Sequence: seq, Arm: []wire.Armed{{Target: t, Deadline: deadline}}})
 }
 
-var target = Target{PoolDir: "/pool", Dataset: "pool/tarn/a"}
+var target = wire.Target{PoolDir: "/pool", Dataset: "pool/tarn/a"}
 
 func TestDeadmanFencesAtTheDeadlineAndEndsWithItsInput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +136,7 @@ func TestDeadmanForgetsAndEndsAtOnceWithNothingArmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.arm(1, target, b.now()+10*time.Second)
-		b.order(order{Sequence: 2, Forget: []Target{target}})
+		b.order(wire.Order{Sequence: 2, Forget: []wire.Target{target}})
 		before := b.now()
 		_ = b.in.Close()
 		if err := <-b.done; err != nil || b.now() != before {
@@ -149,7 +151,7 @@ func TestDeadmanForgetsAndEndsAtOnceWithNothingArmed(t *testing.T) {
 func TestDeadmanRetriesAndOneHungPoolDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		hung := Target{PoolDir: "/pool", Dataset: "pool/tarn/hung"}
+		hung := wire.Target{PoolDir: "/pool", Dataset: "pool/tarn/hung"}
 		release := make(chan struct{})
 		b.mu.Lock()
 		b.hang, b.fail = release, errors.New("busy")
@@ -239,7 +241,7 @@ func FuzzDecodeOrder(f *testing.F) {
 	f.Add([]byte(`{"seq":1,"arm":[{"pool_dir":"/p","dataset":"p/a","deadline":5}],"forget":[{"pool_dir":"/p","dataset":"p/b"}]}`))
 	f.Add([]byte(`{"arm":[{"pool_dir":"/p","dataset":"p/../../etc","deadline":5}]}`))
 	f.Fuzz(func(t *testing.T, line []byte) {
-		o, err := decodeOrder(line)
+		o, err := wire.DecodeOrder(line)
 		if err != nil {
 			return
 		}
@@ -266,7 +268,7 @@ func TestOrdersThatAreRefused(t *testing.T) {
 		`{"arm":[{"pool_dir":"/p","dataset":"p/a","deadline":0}]}`,
 		`{"forget":[{"pool_dir":"/p","dataset":""}]}`,
 	} {
-		if _, err := decodeOrder([]byte(line)); !errors.Is(err, errMessage) {
+		if _, err := wire.DecodeOrder([]byte(line)); !errors.Is(err, wire.ErrMessage) {
 			t.Errorf("%s gave %v", line, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tarn/agent/deadman/wire"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -28,7 +30,7 @@ type kennel struct {
 	bitten time.Duration
 }
 
-func (k *kennel) openDog(c WatchdogConfig) (dog, error) {
+func (k *kennel) openDog(c wire.WatchdogConfig) (dog, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.refuse != nil {
@@ -93,7 +95,7 @@ func newGuardedBench(t *testing.T) (*bench, *kennel) {
 // guardedBench is one of a row of dead-man processes with the same watchdog, until ctx kills it.
 func guardedBench(t *testing.T, ctx context.Context, k *kennel, start time.Time) *bench {
 	t.Helper()
-	dog := newWatchdog(WatchdogConfig{Device: "/dev/null", Timeout: bite}, k.openDog, slog.New(slog.DiscardHandler))
+	dog := newWatchdog(wire.WatchdogConfig{Device: "/dev/null", Timeout: bite}, k.openDog, slog.New(slog.DiscardHandler))
 	return backedBench(t, ctx, dog, start)
 }
 
@@ -101,16 +103,16 @@ func backedBench(t *testing.T, ctx context.Context, backstop Backstop, start tim
 	t.Helper()
 	in, w := io.Pipe()
 	r, out := io.Pipe()
-	b := &bench{t: t, in: w, answers: make(chan answer, 100), done: make(chan error, 1), start: start, fenced: map[Target]time.Duration{}}
+	b := &bench{t: t, in: w, answers: make(chan wire.Answer, 100), done: make(chan error, 1), start: start, fenced: map[wire.Target]time.Duration{}}
 	go func() {
-		b.done <- RunDeadman(ctx, RunConfig{In: in, Out: out, Fence: b.fence, Clock: b.now, Backstop: backstop})
+		b.done <- Loop(ctx, LoopConfig{In: in, Out: out, Fence: b.fence, Clock: b.now, Backstop: backstop})
 		_ = in.Close()
 		_ = out.Close()
 	}()
 	go func() {
-		scanner := lines(r)
+		scanner := wire.Lines(r)
 		for scanner.Scan() {
-			var a answer
+			var a wire.Answer
 			if json.Unmarshal(scanner.Bytes(), &a) == nil {
 				b.answers <- a
 			}
@@ -178,7 +180,7 @@ func TestWatchdogHeedsTheFirstRightToEnd(t *testing.T) {
 		b.mu.Lock()
 		b.hang = hang
 		b.mu.Unlock()
-		stuck := Target{PoolDir: "/pool", Dataset: "pool/tarn/hung"}
+		stuck := wire.Target{PoolDir: "/pool", Dataset: "pool/tarn/hung"}
 		deadline := b.now() + 10*time.Second
 		b.arm(1, stuck, deadline)
 		for i := range uint64(5) {
@@ -202,7 +204,7 @@ func TestWatchdogThatCannotBeArmedIsTold(t *testing.T) {
 		k.mu.Lock()
 		k.refuse = errors.New("in use")
 		k.mu.Unlock()
-		if err := writeLine(b.in, order{Sequence: 1, Arm: []Armed{{Target: target, Deadline: b.now() + 10*time.Second}}}); err != nil {
+		if err := wire.WriteLine(b.in, wire.Order{Sequence: 1, Arm: []wire.Armed{{Target: target, Deadline: b.now() + 10*time.Second}}}); err != nil {
 			t.Fatal(err)
 		}
 		if a := <-b.answers; a.Backed == nil || !strings.Contains(a.Backed.Trouble, "in use") {
@@ -217,7 +219,7 @@ func TestWatchdogThatCannotBeArmedIsTold(t *testing.T) {
 		if a := <-b.answers; a.Backed == nil || a.Backed.Trouble != "" {
 			t.Errorf("told %+v", a)
 		}
-		b.order(order{Sequence: 2, Forget: []Target{target}})
+		b.order(wire.Order{Sequence: 2, Forget: []wire.Target{target}})
 		if open, _, bitten := k.state(); open || bitten != 0 {
 			t.Errorf("after the last right: open %v, bitten at %v", open, bitten)
 		}
@@ -243,7 +245,7 @@ func TestBackingIsChecked(t *testing.T) {
 	if b := loadBackstop(dir, slog.New(slog.DiscardHandler)); b != nil {
 		t.Errorf("nothing was configured, got %T", b)
 	}
-	if err := Configure(dir, Backing{Watchdog: &WatchdogConfig{Device: "/dev/null", Timeout: 2 * time.Second}}); err != nil {
+	if err := wire.Configure(dir, wire.Backing{Watchdog: &wire.WatchdogConfig{Device: "/dev/null", Timeout: 2 * time.Second}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, ok := loadBackstop(dir, slog.New(slog.DiscardHandler)).(*watchdog); !ok {
@@ -257,7 +259,7 @@ func TestConfigureAtOnce(t *testing.T) {
 	var g errgroup.Group
 	for range 64 {
 		g.Go(func() error {
-			return Configure(dir, Backing{Watchdog: &WatchdogConfig{Device: "/dev/watchdog0", Timeout: time.Minute}})
+			return wire.Configure(dir, wire.Backing{Watchdog: &wire.WatchdogConfig{Device: "/dev/watchdog0", Timeout: time.Minute}})
 		})
 	}
 	if err := g.Wait(); err != nil {

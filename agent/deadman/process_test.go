@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"bufio"
@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/deadman/wire"
+	"tarn/agent/lease"
 	"tarn/internal/loop"
 	"tarn/internal/testenv"
 )
@@ -35,12 +37,12 @@ func TestMain(m *testing.M) {
 
 // renameFence does what dirzfs does: one rename takes the tree out of reach.
 // The instant is written beside it.
-func renameFence(t Target) error {
+func renameFence(t wire.Target) error {
 	mounted := filepath.Join(t.PoolDir, "mnt", t.Dataset)
 	if _, err := os.Stat(mounted); os.IsNotExist(err) {
 		return nil
 	}
-	at := fmt.Sprint(int64(BootTime()))
+	at := fmt.Sprint(int64(wire.BootTime()))
 	if err := os.Rename(mounted, filepath.Join(t.PoolDir, "fenced")); err != nil {
 		return err
 	}
@@ -48,7 +50,7 @@ func renameFence(t Target) error {
 }
 
 func deadmanProcess(dir string) int {
-	if err := DeadmanMain(dir, func(_ context.Context, t Target, _ time.Duration) error { return renameFence(t) }, slog.New(slog.DiscardHandler)); err != nil {
+	if err := runProcess(dir, func(_ context.Context, t wire.Target, _ time.Duration) error { return renameFence(t) }, slog.New(slog.DiscardHandler)); err != nil {
 		return 1
 	}
 	return 0
@@ -59,14 +61,14 @@ func deadmanProcess(dir string) int {
 func agentProcess(dir string) int {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	deadman, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
+	deadman, err := lease.NewDeadman(lease.DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
 	if err != nil {
 		return 1
 	}
 	done := make(chan error, 1)
 	go func() { done <- deadman.Run(ctx) }()
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-		var armed []Armed
+		var armed []wire.Armed
 		if err := json.Unmarshal(input.Bytes(), &armed); err != nil {
 			return 1
 		}
@@ -125,10 +127,10 @@ func startAgent(t *testing.T, dir string) *process {
 	return p
 }
 
-func (p *process) arm(target Target, ahead time.Duration) time.Duration {
+func (p *process) arm(target wire.Target, ahead time.Duration) time.Duration {
 	p.t.Helper()
-	deadline := BootTime() + ahead
-	if err := writeLine(p.in, []Armed{{Target: target, Deadline: deadline}}); err != nil {
+	deadline := wire.BootTime() + ahead
+	if err := wire.WriteLine(p.in, []wire.Armed{{Target: target, Deadline: deadline}}); err != nil {
 		p.t.Fatal(err)
 	}
 	if !p.out.Scan() || p.out.Text() != "armed" {
@@ -144,13 +146,13 @@ func (p *process) signal(s syscall.Signal) {
 	}
 }
 
-func mountedTarget(t *testing.T) (string, Target) {
+func mountedTarget(t *testing.T) (string, wire.Target) {
 	t.Helper()
 	pool := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(pool, "mnt", "pool", "a"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return pool, Target{PoolDir: pool, Dataset: "pool/a"}
+	return pool, wire.Target{PoolDir: pool, Dataset: "pool/a"}
 }
 
 // fencedAt waits until the target is fenced and returns when.

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"bufio"
@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/deadman/wire"
+	"tarn/agent/lease"
 	"tarn/internal/testenv"
 
 	"golang.org/x/sys/unix"
@@ -80,7 +82,7 @@ func wanted(t *testing.T, from chan byte, want byte) {
 func TestWatchdogOutlivesItsDeadmans(t *testing.T) {
 	dir := t.TempDir()
 	device, written := watchdogPipe(t)
-	if err := Configure(dir, Backing{Watchdog: &WatchdogConfig{Device: device, Timeout: 2 * time.Second}}); err != nil {
+	if err := wire.Configure(dir, wire.Backing{Watchdog: &wire.WatchdogConfig{Device: device, Timeout: 2 * time.Second}}); err != nil {
 		t.Fatal(err)
 	}
 	pool, target := mountedTarget(t)
@@ -241,7 +243,7 @@ func TestPacketFilterClosesByItself(t *testing.T) {
 	client := n.echo(t, "127.0.0.1:2049")
 	dir := t.TempDir()
 	command := []string{"/usr/bin/nsenter", "--net=" + n.file, nft}
-	if err := Configure(dir, Backing{Filter: &FilterConfig{Nft: command, Ports: []int{2049, 20048}}}); err != nil {
+	if err := wire.Configure(dir, wire.Backing{Filter: &wire.FilterConfig{Nft: command, Ports: []int{2049, 20048}}}); err != nil {
 		t.Fatal(err)
 	}
 	_, target := mountedTarget(t)
@@ -259,7 +261,7 @@ func TestPacketFilterClosesByItself(t *testing.T) {
 	var served time.Duration
 	until(t, "cut off", func() bool {
 		if client.answers() {
-			served = BootTime()
+			served = wire.BootTime()
 			return false
 		}
 		return n.drops("127.0.0.1:2049") // else it was only slow
@@ -284,7 +286,7 @@ func TestPacketFilterEndsByTheClockToo(t *testing.T) {
 	nft := nftTool(t)
 	n := newNamespace(t)
 	client := n.echo(t, "127.0.0.1:2049")
-	f := newFilter(FilterConfig{Nft: []string{"/usr/bin/nsenter", "--net=" + n.file, nft}, Ports: []int{2049, 20048}}, slog.New(slog.DiscardHandler))
+	f := newFilter(wire.FilterConfig{Nft: []string{"/usr/bin/nsenter", "--net=" + n.file, nft}, Ports: []int{2049, 20048}}, slog.New(slog.DiscardHandler))
 	set := func(end time.Time) {
 		t.Helper()
 		if err := f.run(f.close(time.Hour, end)); err != nil {
@@ -317,10 +319,10 @@ func ruleset(n *namespace, nft string) string {
 // TestPacketFilterThatIsNotThereIsTold: the dead-man guards all the same.
 func TestPacketFilterThatIsNotThereIsTold(t *testing.T) {
 	dir := t.TempDir()
-	if err := Configure(dir, Backing{Filter: &FilterConfig{Nft: []string{"/nonexistent/nft"}, Ports: []int{2049}}}); err != nil {
+	if err := wire.Configure(dir, wire.Backing{Filter: &wire.FilterConfig{Nft: []string{"/nonexistent/nft"}, Ports: []int{2049}}}); err != nil {
 		t.Fatal(err)
 	}
-	d, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
+	d, err := lease.NewDeadman(lease.DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -331,8 +333,8 @@ func TestPacketFilterThatIsNotThereIsTold(t *testing.T) {
 	until(t, "told", func() bool { return strings.Contains(d.Trouble(), "packet filter") })
 	until(t, "up", d.Up) // it may tell before it has confirmed its first order
 	pool, target := mountedTarget(t)
-	deadline := BootTime() + time.Second
-	if err := d.Arm(ctx, []Armed{{Target: target, Deadline: deadline}}); err != nil {
+	deadline := wire.BootTime() + time.Second
+	if err := d.Arm(ctx, []wire.Armed{{Target: target, Deadline: deadline}}); err != nil {
 		t.Error(err)
 	}
 	checkFenced(t, pool, deadline)

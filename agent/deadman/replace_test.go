@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -12,13 +12,16 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tarn/agent/deadman/wire"
+	"tarn/agent/lease"
 )
 
 // shares are targets of a host with many.
-func shares(n int, deadline time.Duration) []Armed {
-	many := make([]Armed, n)
+func shares(n int, deadline time.Duration) []wire.Armed {
+	many := make([]wire.Armed, n)
 	for i := range many {
-		many[i] = Armed{Target: Target{PoolDir: "/nowhere", Dataset: fmt.Sprintf("pool/%0100d", i)}, Deadline: deadline}
+		many[i] = wire.Armed{Target: wire.Target{PoolDir: "/nowhere", Dataset: fmt.Sprintf("pool/%0100d", i)}, Deadline: deadline}
 	}
 	return many
 }
@@ -43,7 +46,7 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- RunDeadman(ctx, RunConfig{In: orders, Out: io.Discard, Dir: dir, Patience: time.Minute, Fence: func(context.Context, Target) error { return nil }})
+		done <- Loop(ctx, LoopConfig{In: orders, Out: io.Discard, Dir: dir, Patience: time.Minute, Fence: func(context.Context, wire.Target) error { return nil }})
 	}()
 	conn, err := before.Accept()
 	if err != nil {
@@ -51,19 +54,19 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	}
 	defer func() { _ = conn.Close() }()
 	// Nobody has answered yet: one that is stuck never does.
-	later := BootTime() + 2*time.Hour
+	later := wire.BootTime() + 2*time.Hour
 	first := shares(3, later)
-	if err := writeLine(agent, order{Sequence: 1, Arm: first[:2], Forget: []Target{first[2].Target}}); err != nil {
+	if err := wire.WriteLine(agent, wire.Order{Sequence: 1, Arm: first[:2], Forget: []wire.Target{first[2].Target}}); err != nil {
 		t.Fatal(err)
 	}
 	_ = before.Close() // the dead-man's own socket takes its place
-	if err := writeLine(conn, answer{Armed: shares(3, later-time.Hour)}); err != nil {
+	if err := wire.WriteLine(conn, wire.Answer{Armed: shares(3, later-time.Hour)}); err != nil {
 		t.Fatal(err)
 	}
-	if scanner := lines(conn); !isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
+	if scanner := wire.Lines(conn); !isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
 		t.Fatal("what was handed over is not confirmed")
 	}
-	var armed []Armed
+	var armed []wire.Armed
 	until(t, "obeyed", func() bool {
 		// Asking ends it only when it is confirmed, which is not done here.
 		armed = look(t, dir)
@@ -80,14 +83,14 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 }
 
 // look asks a dead-man what it has armed, and leaves it at that.
-func look(t *testing.T, dir string) []Armed {
+func look(t *testing.T, dir string) []wire.Armed {
 	t.Helper()
 	conn, err := net.Dial("unix", filepath.Join(dir, socketName))
 	if err != nil {
 		return nil
 	}
 	defer func() { _ = conn.Close() }()
-	if err := writeLine(conn, order{HandOver: true}); err != nil {
+	if err := wire.WriteLine(conn, wire.Order{HandOver: true}); err != nil {
 		t.Fatal(err)
 	}
 	a, err := readAnswer(conn)
@@ -101,13 +104,13 @@ func look(t *testing.T, dir string) []Armed {
 func TestStuckDeadmanOfManySharesIsReplaced(t *testing.T) {
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
-	d, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 2 * time.Second}) // a loaded machine needs one for so many
+	d, err := lease.NewDeadman(lease.DeadmanConfig{Command: deadmanCommand(dir), Patience: 2 * time.Second}) // a loaded machine needs one for so many
 	if err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
-	many := shares(2000, BootTime()+time.Hour)
+	many := shares(2000, wire.BootTime()+time.Hour)
 	until(t, "armed", func() bool { return d.Arm(ctx, many) == nil })
 	old := deadmanPIDs(t, dir)
 	for _, pid := range old {
@@ -123,7 +126,7 @@ func TestStuckDeadmanOfManySharesIsReplaced(t *testing.T) {
 		return err == nil && !slices.ContainsFunc(deadmanPIDs(t, dir), func(pid int) bool { return slices.Contains(old, pid) })
 	})
 	until(t, "armed for all", func() bool { return len(look(t, dir)) == len(many) })
-	all := make([]Target, len(many))
+	all := make([]wire.Target, len(many))
 	for i, a := range many {
 		all[i] = a.Target
 	}
@@ -135,19 +138,19 @@ func TestStuckDeadmanOfManySharesIsReplaced(t *testing.T) {
 	until(t, "ended", func() bool { return len(deadmanPIDs(t, dir)) == 0 })
 }
 
-// lasting is a dead-man that hangs in the kernel, where no signal reaches it.
-type lasting struct{ *standIn }
+// unkillable is a dead-man that hangs in the kernel, where no signal reaches it.
+type unkillable struct{ *standIn }
 
-func (lasting) Kill() {}
+func (unkillable) Kill() {}
 
 // TestDeadmanThatCannotBeKilledHoldsUpNobody: its successor is watched all the same.
 func TestDeadmanThatCannotBeKilledHoldsUpNobody(t *testing.T) {
 	started := make(chan *standIn, 100)
-	d, err := NewDeadman(DeadmanConfig{Patience: 200 * time.Millisecond, Start: func(orders, answers *os.File) (Process, error) {
+	d, err := lease.NewDeadman(lease.DeadmanConfig{Patience: 200 * time.Millisecond, Start: func(orders, answers *os.File) (wire.Process, error) {
 		p := &standIn{orders: dup(t, orders), answers: dup(t, answers), ended: make(chan struct{})}
 		go p.answer(1)
 		started <- p
-		return lasting{p}, nil
+		return unkillable{p}, nil
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -156,7 +159,7 @@ func TestDeadmanThatCannotBeKilledHoldsUpNobody(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
 	first := <-started
-	if err := d.Arm(ctx, shares(1, BootTime()+time.Hour)); err == nil {
+	if err := d.Arm(ctx, shares(1, wire.BootTime()+time.Hour)); err == nil {
 		t.Fatal("a stuck dead-man confirmed")
 	}
 	second := <-started

@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"context"
@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tarn/agent/deadman/wire"
+	"tarn/agent/lease"
 )
 
 // TestWatchdogOfADeadDeadman: one that came too late to feed the dog calls it off once it has
@@ -49,7 +52,7 @@ func TestWatchdogOfADeadDeadman(t *testing.T) {
 					k.refuse = errors.New("in use")
 				}
 				k.mu.Unlock()
-				second.order(order{Sequence: 2})
+				second.order(wire.Order{Sequence: 2})
 				if c.given {
 					second.arm(3, target, deadline)
 				}
@@ -99,7 +102,7 @@ func TestBackstopIsLeftAsItWas(t *testing.T) {
 	w := &witness{}
 	orders, agent := io.Pipe()
 	_ = agent.Close()
-	if err := RunDeadman(t.Context(), RunConfig{In: orders, Out: io.Discard, Backstop: w}); err != nil {
+	if err := Loop(t.Context(), LoopConfig{In: orders, Out: io.Discard, Backstop: w}); err != nil {
 		t.Fatal(err)
 	}
 	if w.guards != 0 || !slices.Equal(w.left, []bool{false}) {
@@ -110,9 +113,9 @@ func TestBackstopIsLeftAsItWas(t *testing.T) {
 	orders, agent = io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		done <- RunDeadman(t.Context(), RunConfig{In: orders, Out: io.Discard, Dir: dir, Backstop: w})
+		done <- Loop(t.Context(), LoopConfig{In: orders, Out: io.Discard, Dir: dir, Backstop: w})
 	}()
-	if err := writeLine(agent, order{Sequence: 1}); err != nil {
+	if err := wire.WriteLine(agent, wire.Order{Sequence: 1}); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "told", func() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.guards > 0 })
@@ -130,7 +133,7 @@ func TestBackstopIsLeftAsItWas(t *testing.T) {
 func TestPacketFilterIsTakenAwayOnce(t *testing.T) {
 	for _, before := range []bool{true, false} {
 		var runs []string
-		f := newFilter(FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
+		f := newFilter(wire.FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
 		f.run = func(text string) error { runs = append(runs, text); return nil }
 		if before {
 			_, _ = f.Guard(0, 0, 0, false)
@@ -145,10 +148,10 @@ func TestPacketFilterIsTakenAwayOnce(t *testing.T) {
 // TestPacketFilterMeetsALateNft: what an earlier dead-man's nft did to the filter after its
 // successor had put it up is put right, without a renewal.
 func TestPacketFilterMeetsALateNft(t *testing.T) {
-	f := newFilter(FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
+	f := newFilter(wire.FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
 	var runs int
 	f.run = func(string) error { runs++; return nil }
-	end := BootTime() + time.Hour
+	end := wire.BootTime() + time.Hour
 	guard := func() time.Duration {
 		t.Helper()
 		pause, err := f.Guard(0, 0, end, true)
@@ -162,7 +165,7 @@ func TestPacketFilterMeetsALateNft(t *testing.T) {
 	if again := guard(); again != deadlinePoll || runs != 2 {
 		t.Errorf("put up %d times, again in %s", runs, again)
 	}
-	f.sure = BootTime()
+	f.sure = wire.BootTime()
 	guard()
 	if again := guard(); again != 0 || runs != 3 {
 		t.Errorf("put up %d times when nobody else is left, again in %s", runs, again)
@@ -173,7 +176,7 @@ func TestPacketFilterMeetsALateNft(t *testing.T) {
 // once, with its dead-man. A filter that takes too long is told before.
 func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFilter(FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
+		f := newFilter(wire.FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
 		runs := make(chan chan error)
 		f.unsure = 0 // it has no predecessor
 		f.run = func(string) error { result := make(chan error); runs <- result; return <-result }
@@ -185,7 +188,7 @@ func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 				t.Errorf("told %+v", <-b.answers)
 			}
 		}
-		if err := writeLine(b.in, order{Sequence: 1}); err != nil {
+		if err := wire.WriteLine(b.in, wire.Order{Sequence: 1}); err != nil {
 			t.Fatal(err)
 		}
 		if a := <-b.answers; a.Sequence != 1 { // of nothing there is nothing to wait for
@@ -194,7 +197,7 @@ func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 		open := <-runs
 		arm := func(seq uint64) {
 			t.Helper()
-			if err := writeLine(b.in, order{Sequence: seq, Arm: []Armed{{Target: target, Deadline: b.now() + time.Hour}}}); err != nil {
+			if err := wire.WriteLine(b.in, wire.Order{Sequence: seq, Arm: []wire.Armed{{Target: target, Deadline: b.now() + time.Hour}}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -214,7 +217,7 @@ func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 		(<-runs) <- nil
 		time.Sleep(time.Second)
 
-		b.order(order{Sequence: 4, Forget: []Target{target}})
+		b.order(wire.Order{Sequence: 4, Forget: []wire.Target{target}})
 		(<-runs) <- nil
 		began := b.now()
 		arm(5)
@@ -229,7 +232,7 @@ func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 		if a := <-b.answers; a.Backed == nil || a.Backed.Trouble != "" {
 			t.Errorf("told %+v", a)
 		}
-		b.order(order{Sequence: 6, Forget: []Target{target}})
+		b.order(wire.Order{Sequence: 6, Forget: []wire.Target{target}})
 		_ = b.in.Close()
 		(<-runs) <- nil
 		<-b.done
@@ -245,7 +248,7 @@ func TestInheritanceOutlivesItsHeir(t *testing.T) {
 	deadline := earlier.arm(target, time.Hour)
 	earlier.signal(syscall.SIGKILL)
 
-	d, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
+	d, err := lease.NewDeadman(lease.DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +265,7 @@ func TestInheritanceOutlivesItsHeir(t *testing.T) {
 		now := deadmanPIDs(t, dir)
 		return len(now) == 1 && now[0] != heir[0] && d.Up()
 	})
-	until(t, "armed as before", func() bool { return slices.Contains(look(t, dir), Armed{Target: target, Deadline: deadline}) })
+	until(t, "armed as before", func() bool { return slices.Contains(look(t, dir), wire.Armed{Target: target, Deadline: deadline}) })
 	d.Disarm(target) // it is known to this agent, too
 	cancel()
 	if err := <-done; err != nil {

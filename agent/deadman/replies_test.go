@@ -1,4 +1,4 @@
-package lease
+package deadman
 
 import (
 	"bufio"
@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"tarn/agent/deadman/wire"
 )
 
 // TestAnswersToAStoppedAgent: whoever does not read makes nobody wait, and finds what there
@@ -17,7 +19,7 @@ func TestAnswersToAStoppedAgent(t *testing.T) {
 		a := newReplies(w)
 		dropped := 0
 		for range 2 * unread {
-			if err := writeLine(a, answer{Fenced: &Target{Dataset: "p/a"}}); errors.Is(err, errUnread) {
+			if err := wire.WriteLine(a, wire.Answer{Fenced: &wire.Target{Dataset: "p/a"}}); errors.Is(err, errUnread) {
 				dropped++
 			} else if err != nil {
 				t.Fatal(err)
@@ -44,7 +46,7 @@ func TestAnswersToNobody(t *testing.T) {
 	_ = r.Close()
 	a := newReplies(w)
 	for range 3 {
-		if err := writeLine(a, answer{Sequence: 1}); err != nil {
+		if err := wire.WriteLine(a, wire.Answer{Sequence: 1}); err != nil {
 			t.Error(err)
 		}
 	}
