@@ -10,14 +10,14 @@ import (
 
 	"tarn/agent/cloneguard"
 	"tarn/agent/conf"
+	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
 	"tarn/agent/offsite"
 	"tarn/agent/rights"
 	"tarn/agent/ring"
 	"tarn/agent/saved"
 	"tarn/agent/stream"
-	"tarn/agent/survey"
-	"tarn/agent/ways"
+	"tarn/agent/treewatch"
 	"tarn/agent/workers"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
@@ -42,8 +42,8 @@ type Agent struct {
 
 	workers *workers.Set // the assignment and the worker of each replica
 	places  rootRecord   // root's record of the datasets in place
-	ways    *ways.Watch
-	binds   *ways.Binds
+	ways    *foreign.Watch
+	binds   *foreign.Binds
 	nfs     *nfsServer // probes whether the NFS server responds
 	reports *reports   // the latest report of each replica
 
@@ -56,7 +56,7 @@ type Agent struct {
 	mirrors *mirrors           // the engine and the relay of writable shares
 	board   *stream.Board      // announces the newest snapshots to receivers
 	pools   *hostPools         // pool health, free space, orphans and purges
-	trees   *survey.Trees      // surveys of the share groups that the host owns
+	trees   *treewatch.Trees   // surveys of the share groups that the host owns
 
 	feed    *stream.Feed   // listens for the new snapshots of other agents
 	streams *streams       // serves streams to other agents

@@ -9,7 +9,7 @@ import (
 	"tarn/agent/ring"
 	"tarn/agent/saved"
 	"tarn/agent/stream"
-	"tarn/agent/survey"
+	"tarn/agent/treewatch"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -159,8 +159,8 @@ func (a *Agent) newPools() (*hostPools, error) {
 	})
 }
 
-func (a *Agent) newSurveys() *survey.Trees {
-	return survey.New(survey.Config{
+func (a *Agent) newSurveys() *treewatch.Trees {
+	return treewatch.New(treewatch.Config{
 		Host:     a.cfg,
 		Storage:  a.storage.Storage,
 		Replicas: a.workers,

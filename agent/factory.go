@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"tarn/agent/conf"
+	"tarn/agent/datasethome"
 	"tarn/agent/export"
-	"tarn/agent/home"
+	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/keys"
@@ -16,7 +17,6 @@ import (
 	"tarn/agent/retention"
 	"tarn/agent/rights"
 	"tarn/agent/stream"
-	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -38,8 +38,8 @@ type workerFactory struct {
 type factoryConfig struct {
 	cfg      Config
 	storage  *hostStorage
-	places   home.Places
-	binds    *ways.Binds
+	places   datasethome.Places
+	binds    *foreign.Binds
 	replicas *workers.Set
 	// equip adds the parts of a worker's pool, or says why that cannot be used.
 	equip   func(*replicate.Config) error

@@ -2,26 +2,26 @@ package agent
 
 import (
 	"tarn/agent/conf"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
 	"tarn/agent/privsep"
-	"tarn/agent/ways"
 	"tarn/agent/workers"
 )
 
 // rootRecord is root's record of places and bind mounts.
 type rootRecord interface {
-	home.Places
-	ways.Tender
+	datasethome.Places
+	foreign.Tender
 }
 
 // newWays returns the watch of foreign exports and bind mounts. Both results are nil if the datasets have no paths.
-func newWays(cfg Config, root ways.Tender, replicas ways.Replicas) (*ways.Watch, *ways.Binds) {
+func newWays(cfg Config, root foreign.Tender, replicas foreign.Replicas) (*foreign.Watch, *foreign.Binds) {
 	if !hostparts.HasPaths(cfg) {
 		return nil, nil
 	}
-	binds := ways.NewBinds(root, cfg.Logger)
-	return &ways.Watch{Kernel: hostparts.KernelConfig(cfg), Replicas: replicas, Binds: binds}, binds
+	binds := foreign.NewBinds(root, cfg.Logger)
+	return &foreign.Watch{Kernel: hostparts.KernelConfig(cfg), Replicas: replicas, Binds: binds}, binds
 }
 
 // openPlaces returns the record of places: the helper's, or the agent's own.

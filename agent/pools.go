@@ -11,15 +11,15 @@ import (
 
 	"tarn/agent/cadence"
 	"tarn/agent/conf"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
-	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -49,8 +49,8 @@ type hostPools struct {
 type poolsConfig struct {
 	host     Config
 	storage  *hostStorage
-	places   home.Places
-	binds    *ways.Binds
+	places   datasethome.Places
+	binds    *foreign.Binds
 	board    *stream.Board
 	replicas *workers.Set
 	exports  hostparts.Exporter
@@ -162,7 +162,7 @@ func (p *hostPools) damageOf(dataset string) error {
 }
 
 // add sets up the inventory of one pool, and the tasks that read it.
-func (p *hostPools) add(cfg Config, storage *hostStorage, places home.Places, pool string) (err error) {
+func (p *hostPools) add(cfg Config, storage *hostStorage, places datasethome.Places, pool string) (err error) {
 	seen := inventory.New(storage.Storage, cfg.Root(pool))
 	p.inventories[pool] = seen
 	p.damages[pool] = &pools.Damages{
@@ -187,7 +187,7 @@ func (p *hostPools) add(cfg Config, storage *hostStorage, places home.Places, po
 	p.cadences[pool], err = cadence.New(cadence.Config{
 		Engine: storage, Inventory: seen, Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool), CheapCalls: cfg.Storage == conf.StorageDir,
 		Flush: func(ctx context.Context) error {
-			return places.Do(ctx, place.Flush, place.Place{Dataset: pool})
+			return places.Do(ctx, inplace.Flush, inplace.Place{Dataset: pool})
 		},
 	})
 	return err

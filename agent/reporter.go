@@ -10,12 +10,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
 	"tarn/agent/inquiry"
 	"tarn/agent/pools"
 	"tarn/agent/ring"
 	"tarn/agent/saved"
-	"tarn/agent/ways"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
@@ -42,7 +42,7 @@ type reporter struct {
 	live        *liveness
 	clients     *connections
 	closedPorts func() []string
-	ways        *ways.Watch
+	ways        *foreign.Watch
 	offsite     *offsiteHost // nil unless the host is off-site
 	saved       *saved.Assignments
 	leader      leadersReports

@@ -15,9 +15,9 @@ import (
 
 	"tarn/agent/assigned"
 	"tarn/agent/cadence"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
 	"tarn/agent/workers"
@@ -31,7 +31,7 @@ import (
 // the NFS server.
 type slowTree struct {
 	replicate.Exporter
-	home.Places
+	datasethome.Places
 	*memzfs.Host
 	t        *testing.T
 	replicas *workers.Supervisor
@@ -108,11 +108,11 @@ func (s *slowTree) expect(t *testing.T, after time.Duration, want string) {
 	s.events = nil
 }
 
-func (*slowTree) Held(string, string, uint64) bool         { return true }
-func (*slowTree) Changed() <-chan struct{}                 { return nil }
-func (*slowTree) Claim(context.Context, place.Place) error { return nil }
-func (*slowTree) Release(context.Context, string) error    { return nil }
-func (*slowTree) Suspend(context.Context, string) error    { return nil }
+func (*slowTree) Held(string, string, uint64) bool           { return true }
+func (*slowTree) Changed() <-chan struct{}                   { return nil }
+func (*slowTree) Claim(context.Context, inplace.Place) error { return nil }
+func (*slowTree) Release(context.Context, string) error      { return nil }
+func (*slowTree) Suspend(context.Context, string) error      { return nil }
 
 func (s *slowTree) Apply(ctx context.Context, _ string, want *tarnv1.Exports, _ bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	s.order.awaitMembers(ctx, want.GetFsid(), func() bool { return true })
@@ -121,19 +121,19 @@ func (s *slowTree) Apply(ctx context.Context, _ string, want *tarnv1.Exports, _ 
 	return nil, nil, nil
 }
 
-func (s *slowTree) Do(ctx context.Context, op place.Op, p place.Place) error {
-	if op == place.AwaitMounts && s.awaits != nil {
+func (s *slowTree) Do(ctx context.Context, op inplace.Op, p inplace.Place) error {
+	if op == inplace.AwaitMounts && s.awaits != nil {
 		s.awaits(p.Replica)
 	}
 	i, _ := strconv.Atoi(p.Replica)
-	for _, other := range map[place.Op][]*tarnv1.Assignment{place.Mount: s.all[:i], place.Clear: s.all[i+1:], place.AwaitMounts: s.all}[op] {
-		if d, _ := s.Dataset(ctx, other.GetDataset()); d.Mounted == (op == place.Clear) {
-			return place.Refusal("it waits")
+	for _, other := range map[inplace.Op][]*tarnv1.Assignment{inplace.Mount: s.all[:i], inplace.Clear: s.all[i+1:], inplace.AwaitMounts: s.all}[op] {
+		if d, _ := s.Dataset(ctx, other.GetDataset()); d.Mounted == (op == inplace.Clear) {
+			return inplace.Refusal("it waits")
 		}
 	}
 	switch {
-	case op == place.AwaitMounts || loop.Sleep(ctx, s.each) != nil:
-	case op == place.Clear:
+	case op == inplace.AwaitMounts || loop.Sleep(ctx, s.each) != nil:
+	case op == inplace.Clear:
 		s.note("unmount " + p.Replica)
 	case p.Replica == s.broken:
 		return zfs.ErrPermission

@@ -64,45 +64,45 @@ var arrows = map[string][]string{
 	// The four programs of a storage host. None imports another.
 	"agent/deadman": {
 		"agent/conf", "agent/hostparts", "agent/endpoint", "agent/gluster", "agent/inventory", "agent/deadman/wire", "agent/naming",
-		"agent/place", "agent/tree", "agent/units", "zfs", "zfs/dirzfs", "proto/tarn/v1",
+		"agent/inplace", "agent/treediff", "agent/units", "zfs", "zfs/dirzfs", "proto/tarn/v1",
 	},
 	"agent/helper": {"agent/conf", "agent/hostparts", "agent/export", "agent/deadman/wire", "agent/mirror", "agent/privsep", "agent/units"},
 	"agent/rootcmd": {
-		"agent/conf", "agent/hostparts", "agent/export", "agent/home", "agent/inventory", "agent/naming", "agent/offsite",
-		"agent/place", "zfs", "proto/tarn/v1",
+		"agent/conf", "agent/hostparts", "agent/export", "agent/datasethome", "agent/inventory", "agent/naming", "agent/offsite",
+		"agent/inplace", "zfs", "proto/tarn/v1",
 	},
 	"agent": {
 		"agent/conf", "agent/hostparts",
-		"agent/cloneguard", "agent/inquiry", "agent/rights", "agent/ring", "agent/saved", "agent/survey", "agent/ways", "agent/workers",
-		"agent/assigned", "agent/cadence", "agent/divergent", "agent/endpoint", "agent/export", "agent/home",
-		"agent/inventory", "agent/keys", "agent/lease", "agent/mirror", "agent/offsite", "agent/place", "agent/pools",
+		"agent/cloneguard", "agent/inquiry", "agent/rights", "agent/ring", "agent/saved", "agent/treewatch", "agent/foreign", "agent/workers",
+		"agent/assigned", "agent/cadence", "agent/divergent", "agent/endpoint", "agent/export", "agent/datasethome",
+		"agent/inventory", "agent/keys", "agent/lease", "agent/mirror", "agent/offsite", "agent/inplace", "agent/pools",
 		"agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "proto/tarn/v1",
 	},
 	// Parts of the daemon.
 	"agent/workers/workerstest": {"proto/tarn/v1"},
 	"agent/workers": {
-		"agent/assigned", "agent/conf", "agent/home", "agent/inventory", "agent/properties", "agent/replicate",
+		"agent/assigned", "agent/conf", "agent/datasethome", "agent/inventory", "agent/properties", "agent/replicate",
 		"agent/stream", "zfs", "proto/tarn/v1",
 	},
 	"agent/cloneguard": {},
-	"agent/ways":       {"agent/export", "agent/inventory", "agent/place", "zfs", "proto/tarn/v1"},
+	"agent/foreign":    {"agent/export", "agent/inventory", "agent/inplace", "zfs", "proto/tarn/v1"},
 	"agent/ring": {
 		"agent/conf", "agent/hostparts", "controlplane/gossip", "controlplane/identity", "metrics", "proto/tarn/v1",
 	},
-	"agent/survey": {
-		"agent/conf", "agent/home", "agent/hostparts", "agent/inventory", "agent/naming", "agent/place", "agent/properties",
-		"agent/replicate", "agent/tree", "agent/ways", "agent/workers", "zfs", "proto/tarn/v1",
+	"agent/treewatch": {
+		"agent/conf", "agent/datasethome", "agent/hostparts", "agent/inventory", "agent/naming", "agent/inplace", "agent/properties",
+		"agent/replicate", "agent/treediff", "agent/foreign", "agent/workers", "zfs", "proto/tarn/v1",
 	},
 	"agent/inquiry": {
-		"agent/adoption", "agent/conf", "agent/divergent", "agent/export", "agent/home", "agent/hostparts", "agent/inventory",
-		"agent/offsite", "agent/place", "agent/privsep", "agent/replicate", "agent/stream", "agent/tree", "agent/ways", "agent/workers", "zfs",
+		"agent/adoption", "agent/conf", "agent/divergent", "agent/export", "agent/datasethome", "agent/hostparts", "agent/inventory",
+		"agent/offsite", "agent/inplace", "agent/privsep", "agent/replicate", "agent/stream", "agent/treediff", "agent/foreign", "agent/workers", "zfs",
 		"proto/tarn/v1",
 	},
 	"agent/saved": {"agent/conf", "agent/workers", "proto/tarn/v1"},
 	"agent/rights": {
 		"agent/assigned", "agent/conf", "agent/deadman/wire", "agent/endpoint", "agent/inventory", "agent/lease", "agent/netns", "agent/privsep",
-		"agent/replicate", "agent/saved", "agent/stream", "agent/tree", "agent/workers", "controlplane/client", "metrics",
+		"agent/replicate", "agent/saved", "agent/stream", "agent/treediff", "agent/workers", "controlplane/client", "metrics",
 		"proto/tarn/v1",
 	},
 	// Below all four.
@@ -111,7 +111,7 @@ var arrows = map[string][]string{
 		"controlplane/gossip", "zfs", "proto/tarn/v1",
 	},
 	"agent/hostparts": {
-		"agent/conf", "agent/endpoint", "agent/export", "agent/gluster", "agent/home", "agent/inventory", "agent/mirror", "agent/place",
+		"agent/conf", "agent/endpoint", "agent/export", "agent/gluster", "agent/datasethome", "agent/inventory", "agent/mirror", "agent/inplace",
 		"agent/pools", "agent/privsep", "agent/replicate", "agent/units", "controlplane/client", "controlplane/identity", "zfs", "zfs/dirzfs", "proto/tarn/v1",
 	},
 	"agent/assigned":              {"proto/tarn/v1"},
@@ -126,21 +126,21 @@ var arrows = map[string][]string{
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"agent/deadman/wire", "proto/tarn/v1"},
 	"agent/deadman/wire":          {},
-	"agent/offsite":               {"agent/adoption", "agent/inventory", "agent/home", "agent/naming", "agent/place", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/home":                  {"agent/inventory", "agent/naming", "agent/place", "zfs"},
-	"agent/place":                 {"agent/naming", "zfs"},
+	"agent/offsite":               {"agent/adoption", "agent/inventory", "agent/datasethome", "agent/naming", "agent/inplace", "agent/properties", "agent/stream", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/datasethome":           {"agent/inventory", "agent/naming", "agent/inplace", "zfs"},
+	"agent/inplace":               {"agent/naming", "zfs"},
 	"agent/units":                 {"zfs"},
-	"agent/tree":                  {"agent/inventory", "agent/naming", "agent/place", "zfs", "proto/tarn/v1"},
-	"agent/pools":                 {"agent/inventory", "agent/naming", "agent/home", "agent/place", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/naming", "agent/place", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
+	"agent/treediff":              {"agent/inventory", "agent/naming", "agent/inplace", "zfs", "proto/tarn/v1"},
+	"agent/pools":                 {"agent/inventory", "agent/naming", "agent/datasethome", "agent/inplace", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/naming", "agent/inplace", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/inventory", "agent/catalog", "agent/naming", "agent/stream", "zfs"},
-	"agent/inventory":             {"agent/catalog", "agent/naming", "agent/place", "agent/properties", "zfs", "proto/tarn/v1"},
-	"agent/adoption":              {"agent/home", "agent/inventory", "agent/naming", "agent/place", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/divergent":             {"agent/home", "agent/inventory", "agent/naming", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/inventory":             {"agent/catalog", "agent/naming", "agent/inplace", "agent/properties", "zfs", "proto/tarn/v1"},
+	"agent/adoption":              {"agent/datasethome", "agent/inventory", "agent/naming", "agent/inplace", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/divergent":             {"agent/datasethome", "agent/inventory", "agent/naming", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/catalog":               {"agent/naming", "zfs"},
 	"agent/properties":            {"zfs"},
 	"agent/naming":                {"zfs"},
-	"agent/replicate":             {"agent/adoption", "agent/inventory", "agent/cadence", "agent/catalog", "agent/home", "agent/keys", "agent/naming", "agent/place", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
+	"agent/replicate":             {"agent/adoption", "agent/inventory", "agent/cadence", "agent/catalog", "agent/datasethome", "agent/keys", "agent/naming", "agent/inplace", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
 	"agent/retention":             {"agent/inventory", "agent/catalog", "agent/naming", "zfs", "proto/tarn/v1"},
 	"agent/stream":                {"agent/naming", "zfs", "proto/tarn/v1"},
 	"metrics":                     {},
@@ -160,7 +160,7 @@ var modules = map[string][]string{
 	"zfs":                   {"golang.org/x/sys"},
 	"metrics":               {"github.com/prometheus", "github.com/hashicorp/go-metrics"},
 	// Record marking and credentials of RPC are a library's; its NFS messages know ASCII names only.
-	"agent/place":       {"golang.org/x/sys"},
+	"agent/inplace":     {"golang.org/x/sys"},
 	"agent/export/nfs3": {"github.com/buildbarn/go-xdr", "golang.org/x/sync", "golang.org/x/sys"},
 	// Ganesha is told what to serve over D-Bus; an fsid is a UUID.
 	"agent/export":          {"google.golang.org/protobuf", "golang.org/x/sync", "golang.org/x/sys", "github.com/godbus/dbus/v5", "github.com/google/uuid"},

@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/internal/mounts"
@@ -33,7 +33,7 @@ type Candidate struct {
 
 // Look reads a dataset that need not be tarn's. It returns nil if there is none. assigned returns the dataset of a
 // replica on this host, or ""; it may be nil.
-func Look(ctx context.Context, e home.Engine, base, name string, assigned func(replicaID string) string) (*Candidate, error) {
+func Look(ctx context.Context, e datasethome.Engine, base, name string, assigned func(replicaID string) string) (*Candidate, error) {
 	list, err := e.Datasets(ctx, name)
 	switch {
 	case errors.Is(err, zfs.ErrNotExist):

@@ -6,9 +6,9 @@ import (
 	"path"
 	"strings"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/internal/display"
 )
 
@@ -42,7 +42,7 @@ type Terms struct {
 	// PoolKey means that the share has tarn:pool_encryption.
 	PoolKey bool
 	// Kind is set for the source or the copy of a backup.
-	Kind place.Kind
+	Kind inplace.Kind
 	// TakesOrphan allows a dataset below the base whose replica the cluster does not know.
 	TakesOrphan bool
 	// Unrelated means that the active replica has none of the dataset's snapshots.
@@ -51,7 +51,7 @@ type Terms struct {
 
 // Check returns the reason why the dataset cannot be adopted, or "" if it can.
 func (t Terms) Check(c *Candidate) Obstacle {
-	if t.Kind == place.Source {
+	if t.Kind == inplace.Source {
 		return cmp.Or(t.checkOwner(c), t.checkSource(c))
 	}
 	return cmp.Or(t.checkOwner(c), t.checkReplica(c))
@@ -61,8 +61,8 @@ func (t Terms) Check(c *Candidate) Obstacle {
 func (t Terms) checkOwner(c *Candidate) Obstacle {
 	pool, _, _ := strings.Cut(t.Base, "/")
 	switch {
-	case t.Kind == place.Source && c.Name == pool && (c.Marks.Replica == "" || c.Marks.Are(t.Replica) || t.IsOrphan(c)):
-	case inventory.KindOf(c.Dataset) == place.Source && !c.Stray && c.Marks.Replica != "" && !c.Marks.Are(t.Replica):
+	case t.Kind == inplace.Source && c.Name == pool && (c.Marks.Replica == "" || c.Marks.Are(t.Replica) || t.IsOrphan(c)):
+	case inventory.KindOf(c.Dataset) == inplace.Source && !c.Stray && c.Marks.Replica != "" && !c.Marks.Are(t.Replica):
 		return Obstaclef("dataset %s is in a backup already: unmanage that, or take the dataset out of it with `zfs set %s=on %s`", c.Name, naming.Exclude, display.ShellWord(c.Name))
 	case !strings.HasPrefix(c.Name, pool+"/"):
 		return Obstaclef("dataset %s is not on pool %s: name a dataset below the pool", c.Name, pool)
@@ -70,7 +70,7 @@ func (t Terms) checkOwner(c *Candidate) Obstacle {
 		return Obstaclef("dataset %s is where tarn keeps its own: rename it to a place outside of %s first", c.Name, t.Base)
 	case strings.HasPrefix(t.Base, c.Name+"/"):
 		return Obstaclef("dataset %s contains %s, where tarn keeps its own: adopt one that does not", c.Name, t.Base)
-	case inventory.KindOf(c.Dataset) == place.Inert && c.Stray && t.Kind != place.Inert:
+	case inventory.KindOf(c.Dataset) == inplace.Inert && c.Stray && t.Kind != inplace.Inert:
 		return Obstaclef("dataset %s is the copy of a backup that the cluster does not know: `tarn replicate` with --backup and --into %s continues it", c.Name, display.ShellWord(c.Name))
 	case c.Marks.Replica != "" && !c.Marks.Are(t.Replica) && !t.IsOrphan(c) && !c.Stray:
 		return Obstaclef("dataset %s has the tarn:* properties of replica %s, of share %s: name another dataset, for a copy with --into", c.Name, c.Marks.Replica, c.Marks.Share)
@@ -128,13 +128,13 @@ func (t Terms) checkReplica(c *Candidate) Obstacle {
 // MayReplace reports whether the dataset need not fit the root of its new source. That is so for the copy of a lost pool,
 // since a recovered pool has a new root.
 func (t Terms) MayReplace(c *Candidate) bool {
-	return t.InTree && !t.Member && t.Kind == place.Inert && inventory.IsPoolCopy(c.Dataset) && (c.Stray || c.Marks.Are(t.Replica))
+	return t.InTree && !t.Member && t.Kind == inplace.Inert && inventory.IsPoolCopy(c.Dataset) && (c.Stray || c.Marks.Are(t.Replica))
 }
 
 // IsOrphan reports whether the dataset to adopt belongs to a replica that the cluster does not
 // know, as after a restore of the control plane.
 func (t Terms) IsOrphan(c *Candidate) bool {
-	if kind := inventory.KindOf(c.Dataset); kind != t.Kind && (kind != "" || t.Kind == place.Source) {
+	if kind := inventory.KindOf(c.Dataset); kind != t.Kind && (kind != "" || t.Kind == inplace.Source) {
 		return false // it would keep the marks of its kind
 	}
 	return c.Stray && t.InPlace || t.TakesOrphan && path.Dir(c.Name) == t.Base && c.Marks.Replica != "" && (c.Marks.Replica == path.Base(c.Name) || c.Marks.Are(t.Replica))

@@ -12,10 +12,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -26,12 +26,12 @@ const maxForeseen = 4096
 
 // Host has the parts of an agent that a preview reads.
 type Host struct {
-	Engine home.Engine
-	Places home.Places
+	Engine datasethome.Engine
+	Places datasethome.Places
 	// Base is POOL/BASE. Assigned is the argument of Look.
 	Base     string
 	Assigned func(replicaID string) string
-	// Unprivileged and NoPaths are those of home.Config.
+	// Unprivileged and NoPaths are those of datasethome.Config.
 	Unprivileged, NoPaths bool
 }
 
@@ -51,7 +51,7 @@ func (h Host) Foresee(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.Ma
 	case q.GetCreate() && c != nil:
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s exists already, and is not taken as the copy", name)}, nil
 	case q.GetCreate():
-		return h.foreseePlace(ctx, t, place.Place{Dataset: name, Path: t.Path}, &tarnv1.ManageFinding{})
+		return h.foreseePlace(ctx, t, inplace.Place{Dataset: name, Path: t.Path}, &tarnv1.ManageFinding{})
 	case c == nil:
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s does not exist on this host: name one that does", name)}, nil
 	case t.InPlace && !t.Secondary && !h.NoPaths && t.Kind == "":
@@ -62,23 +62,23 @@ func (h Host) Foresee(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.Ma
 		return out, err
 	}
 	if t.Kind != "" {
-		return h.foreseePlace(ctx, t, place.Place{Dataset: name}, out)
+		return h.foreseePlace(ctx, t, inplace.Place{Dataset: name}, out)
 	}
-	return h.foreseePlace(ctx, t, place.Place{Dataset: name, Path: PathFor(c.Dataset, t.Path)}, out)
+	return h.foreseePlace(ctx, t, inplace.Place{Dataset: name, Path: PathFor(c.Dataset, t.Path)}, out)
 }
 
-func kindOf(q *tarnv1.ManageQuestion) place.Kind {
+func kindOf(q *tarnv1.ManageQuestion) inplace.Kind {
 	switch {
 	case !q.GetBackup():
 		return ""
 	case q.GetSecondary():
-		return place.Inert
+		return inplace.Inert
 	}
-	return place.Source
+	return inplace.Source
 }
 
 // foreseePlace adds to out the path of a replica in place, and the reason if p would be refused.
-func (h Host) foreseePlace(ctx context.Context, t Terms, p place.Place, out *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
+func (h Host) foreseePlace(ctx context.Context, t Terms, p inplace.Place, out *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
 	if out.InPlace, out.Path = true, t.Path; out.GetObstacle() != "" {
 		return out, nil
 	}
@@ -86,7 +86,7 @@ func (h Host) foreseePlace(ctx context.Context, t Terms, p place.Place, out *tar
 		p.Tree = "preview"
 	}
 	err := h.Places.Check(ctx, p)
-	if why, refused := errors.AsType[place.Refusal](err); refused {
+	if why, refused := errors.AsType[inplace.Refusal](err); refused {
 		out.Obstacle, err = why.Error(), nil
 	}
 	return out, err
@@ -94,7 +94,7 @@ func (h Host) foreseePlace(ctx context.Context, t Terms, p place.Place, out *tar
 
 func (h Host) describe(ctx context.Context, t Terms, c *Candidate) (*tarnv1.ManageFinding, error) {
 	e, name, d := h.Engine, c.Name, c.Dataset
-	like, err := home.ReadOriginal(ctx, e, d)
+	like, err := datasethome.ReadOriginal(ctx, e, d)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (h Host) describe(ctx context.Context, t Terms, c *Candidate) (*tarnv1.Mana
 		PoolKey: d.InheritsPoolKey(),
 	}
 	asBackup := t
-	asBackup.Kind, asBackup.Encrypted = place.Source, d.Encrypted
+	asBackup.Kind, asBackup.Encrypted = inplace.Source, d.Encrypted
 	out.FitsBackup = out.GetObstacle() != "" && t.Kind == "" && !t.Secondary && asBackup.Check(c) == ""
 	if d.Encrypted && d.EncryptionRoot == d.Name {
 		out.KeyLocation = strings.ToValidUTF8(d.KeyLocation, "?")
@@ -153,17 +153,17 @@ func addBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 // and devices), including inherited ones.
 func (h Host) addAccess(ctx context.Context, t Terms, name string, out *tarnv1.ManageFinding) error {
 	e := h.Engine
-	shared, err := home.GetKnown(ctx, e, name, zfs.PropShareNFS)
+	shared, err := datasethome.GetKnown(ctx, e, name, zfs.PropShareNFS)
 	if v := shared[zfs.PropShareNFS].Value; v != "" && v != "off" && v != "-" && !slices.Contains(out.SwitchedOff, zfs.PropShareNFS) {
 		out.SwitchedOff = append(out.SwitchedOff, zfs.PropShareNFS)
 	}
-	acl, unread := home.GetKnown(ctx, e, name, "acltype")
+	acl, unread := datasethome.GetKnown(ctx, e, name, "acltype")
 	if v := acl["acltype"].Value; strings.HasPrefix(v, "posix") {
 		out.AclType = v
 	}
-	rights, hidden := home.GetKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
+	rights, hidden := datasethome.GetKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
 	for _, prop := range slices.Sorted(maps.Keys(rights)) {
-		if p := rights[prop]; p.Value == "on" && !home.KeepsRight(p, h.Unprivileged, t.InPlace && !t.Secondary) {
+		if p := rights[prop]; p.Value == "on" && !datasethome.KeepsRight(p, h.Unprivileged, t.InPlace && !t.Secondary) {
 			out.SuspendedProperties = append(out.SuspendedProperties, prop)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/deadman/wire"
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 )
 
 // Run is the main function of the dead-man process, which Config.DeadmanCommand starts. It
@@ -25,7 +25,7 @@ func Run(dir string, log *slog.Logger) error {
 func RunWithin(dir string, within []string, log *slog.Logger) error {
 	steps := newFencer(dir)
 	return runProcess(dir, func(lapse context.Context, t wire.Target, grace time.Duration) error {
-		if t.Container.Root != "" && !place.Handed(dir, t.Container.Root, true) {
+		if t.Container.Root != "" && !inplace.Handed(dir, t.Container.Root, true) {
 			t.Container = wire.Container{}
 		}
 		if t.Engine == conf.StorageZFS && t.Replica != "" {

@@ -17,10 +17,10 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
 	"tarn/agent/hostparts"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
-	"tarn/agent/tree"
+	"tarn/agent/treediff"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -47,7 +47,7 @@ type fencer struct {
 
 func newFencer(dir string) fencer {
 	return fencer{
-		dir: dir, recorded: place.Recorded, locate: currentName, sever: endpoint.NewSeverer(dir).Sever, dataset: fenceDataset, newcomers: fenceNewcomers,
+		dir: dir, recorded: inplace.Recorded, locate: currentName, sever: endpoint.NewSeverer(dir).Sever, dataset: fenceDataset, newcomers: fenceNewcomers,
 		kill: lasting(units.OfHost().Kill),
 	}
 }
@@ -75,7 +75,7 @@ func (f fencer) fence(lapse context.Context, t wire.Target, grace time.Duration)
 		cut = f.cutOff(lapse, cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
 	}()
 	// A disk that hangs must not delay the fence. If the seal fails, the agent tries again and warns.
-	go func() { _ = place.SealBinds(f.dir, cmp.Or(t.Replica, path.Base(t.Dataset))) }()
+	go func() { _ = inplace.SealBinds(f.dir, cmp.Or(t.Replica, path.Base(t.Dataset))) }()
 	current, doubt := f.current(headStart, t)
 	select {
 	case <-done:
@@ -184,12 +184,12 @@ func fenceNewcomers(t wire.Target) error {
 	}
 	defer storage.Close() //nolint:errcheck // its commands have ended
 	base := path.Dir(t.Dataset)
-	survey, _, err := tree.Lister{Pool: inventory.New(storage, base)}.Survey(ctx, tree.Input{
+	survey, _, err := treediff.Lister{Pool: inventory.New(storage, base)}.Survey(ctx, treediff.Input{
 		Root:     t.Container.Root,
 		Base:     base,
 		Tree:     &tarnv1.Tree{Container: true, Exclude: strings.Split(t.Container.Exclude, "\n")},
 		Assigned: func(string) bool { return true },
-		Predates: tree.CreationTimes{}.Before(ctx, storage, t.Container.Since),
+		Predates: treediff.CreationTimes{}.Before(ctx, storage, t.Container.Since),
 	})
 	err = hostparts.UnlessMissing(err)
 	fenced := map[string]bool{}

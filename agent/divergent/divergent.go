@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
@@ -32,7 +32,7 @@ const maxCopySnapshots = 2048
 
 // Engine is the part of the storage that Copies use.
 type Engine interface {
-	home.Engine
+	datasethome.Engine
 	Promote(ctx context.Context, name string) error
 	Destroy(ctx context.Context, name string) error
 	RenameSnapshot(ctx context.Context, dataset, from, to string) error
@@ -229,7 +229,7 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset, origin string) error
 func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version, origin string) error {
 	tags := map[string][]string{}
 	for _, v := range versions {
-		own, foreign, err := home.HoldTags(ctx, c.engine, v, inventory.MarksOf(d).Replica)
+		own, foreign, err := datasethome.HoldTags(ctx, c.engine, v, inventory.MarksOf(d).Replica)
 		if len(foreign) > 0 {
 			err = &zfs.Error{Op: "destroy", Object: v.FullName(), Class: zfs.ErrHeld, Text: "by " + foreign[0] + ", which is not tarn's: release it first"}
 		}

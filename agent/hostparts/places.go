@@ -9,21 +9,21 @@ import (
 	"path/filepath"
 
 	"tarn/agent/conf"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/units"
 )
 
 // PlaceConfig returns the configuration of the record of places. storage must run as root.
-func PlaceConfig(cfg conf.Config, storage conf.Storage) place.Config {
+func PlaceConfig(cfg conf.Config, storage conf.Storage) inplace.Config {
 	unprivileged, bases := cfg.Helper.Socket != "", map[string]string{}
 	for _, pool := range cfg.Pools {
 		bases[cfg.Root(pool.Name)] = filepath.Clean(cmp.Or(pool.Mountpoint, "/"+cfg.Root(pool.Name)))
 	}
-	return place.Config{
+	return inplace.Config{
 		Dir: cfg.RootDir(), Engine: storage, Bases: bases, NoPaths: cfg.Storage == conf.StorageDir,
 		Secrets:      []string{cfg.PKIDir, cfg.Encryption.KeyDir, cfg.DataDir, "/etc/tarn", "/var/lib/tarn"}, // the last two are the package's, with a node's keys
 		Unprivileged: unprivileged, OnlyAllowed: unprivileged && !cfg.Helper.Adopt,
@@ -34,15 +34,15 @@ func PlaceConfig(cfg conf.Config, storage conf.Storage) place.Config {
 }
 
 // OpenRecordOfPlaces opens root's record, and first gives it the new names of renamed pools.
-func OpenRecordOfPlaces(cfg conf.Config, settings place.Config) (*place.Store, error) {
+func OpenRecordOfPlaces(cfg conf.Config, settings inplace.Config) (*inplace.Store, error) {
 	for _, p := range cfg.Pools {
 		if _, reused := cfg.Pool(p.FormerName); p.FormerName != "" && !reused {
-			if err := place.RenamePool(settings.Dir, p.FormerName, p.Name); err != nil {
+			if err := inplace.RenamePool(settings.Dir, p.FormerName, p.Name); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return place.Open(settings)
+	return inplace.Open(settings)
 }
 
 func Recall(ctx context.Context, cfg conf.Config, pools []conf.PoolConfig) error {
@@ -50,7 +50,7 @@ func Recall(ctx context.Context, cfg conf.Config, pools []conf.PoolConfig) error
 	if err != nil {
 		return err
 	}
-	places, err := place.Open(PlaceConfig(cfg, storage))
+	places, err := inplace.Open(PlaceConfig(cfg, storage))
 	if err != nil {
 		return errors.Join(err, storage.Close())
 	}
@@ -59,13 +59,13 @@ func Recall(ctx context.Context, cfg conf.Config, pools []conf.PoolConfig) error
 		list, err := storage.Datasets(ctx, pool.Name)
 		errs = append(errs, UnlessMissing(err))
 		for _, d := range list {
-			name, assignments := home.Assignments(d)
+			name, assignments := datasethome.Assignments(d)
 			if id, kind := inventory.HeldBy(d, cfg.Root(pool.Name)), inventory.KindOf(d); id != "" && kind != "" {
-				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Tree: inventory.TreeOf(d), Kind: kind}, GUID: d.GUID, Volume: d.Volume}))
+				errs = append(errs, places.Recall(inplace.Record{Place: inplace.Place{Replica: id, Dataset: d.Name, Tree: inventory.TreeOf(d), Kind: kind}, GUID: d.GUID, Volume: d.Volume}))
 			} else if id != "" {
-				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
+				errs = append(errs, places.Recall(inplace.Record{Place: inplace.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.Root(pool.Name) {
-				errs = append(errs, places.PutRenamed(name, place.Record{Renaming: place.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))
+				errs = append(errs, places.PutRenamed(name, inplace.Record{Renaming: inplace.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))
 			}
 		}
 	}

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/offsite"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -30,7 +30,7 @@ func (e *Examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (ou
 	all, away, err := local.Copies(ctx)
 	out = &tarnv1.CopiesAnswer{AbsentPools: away}
 	for _, c := range all {
-		if inventory.KindOf(c.Dataset) == place.Source {
+		if inventory.KindOf(c.Dataset) == inplace.Source {
 			continue
 		}
 		m := c.Message(q, time.Duration(e.Host.Offsite.Hold))

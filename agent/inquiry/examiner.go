@@ -12,15 +12,15 @@ import (
 
 	"tarn/agent/adoption"
 	"tarn/agent/conf"
+	"tarn/agent/datasethome"
 	"tarn/agent/divergent"
-	"tarn/agent/home"
 	"tarn/agent/hostparts"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
-	"tarn/agent/tree"
+	"tarn/agent/treediff"
 	"tarn/agent/workers"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -31,12 +31,12 @@ type Examiner struct {
 	Host     conf.Config
 	Storage  conf.Storage
 	Replicas Replicas
-	Places   home.Places
+	Places   datasethome.Places
 	PoolOf   func(dataset string) *inventory.Pool
 	// PreviewTree surveys a tree that is no group yet.
 	PreviewTree func(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error)
 	// TreeCandidates returns its future members.
-	TreeCandidates func(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (tree.Candidates, error)
+	TreeCandidates func(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (treediff.Candidates, error)
 	// UnboundContainers names the containers that would keep a replica open.
 	UnboundContainers func(ctx context.Context, replicaID string) ([]string, error)
 }
@@ -181,7 +181,7 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		foresee = e.foreseeTree
 	}
 	found, err := foresee(ctx, q)
-	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && place.IsSystemPath(at) && !place.Allowable(at) {
+	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && inplace.IsSystemPath(at) && !inplace.Allowable(at) {
 		found.FitsBackup = true
 	}
 	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.Host.Storage == conf.StorageZFS {
@@ -201,12 +201,12 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 
 // secretsIn returns the obstacle of a backup that would send tarn's own keys off-site, or "".
 func (e *Examiner) secretsIn(ctx context.Context, q *tarnv1.ManageQuestion) (string, error) {
-	p := place.Place{Dataset: q.GetDataset()}
+	p := inplace.Place{Dataset: q.GetDataset()}
 	if q.GetTree() != nil {
 		p.Tree = "preview"
 	}
-	err := e.Places.Do(ctx, place.CheckSecrets, p)
-	if why, refused := errors.AsType[place.Refusal](err); refused {
+	err := e.Places.Do(ctx, inplace.CheckSecrets, p)
+	if why, refused := errors.AsType[inplace.Refusal](err); refused {
 		return why.Error(), nil
 	}
 	return "", err

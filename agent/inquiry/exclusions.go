@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"tarn/agent/adoption"
-	"tarn/agent/tree"
+	"tarn/agent/treediff"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -26,7 +26,7 @@ func (e *Examiner) addContents(ctx context.Context, q *tarnv1.ManageQuestion, fo
 		return adoption.ForeseeHistory(ctx, e.Storage, q, nil, found)
 	}
 	root := q.GetDataset()
-	c := tree.Candidates{Members: []string{root}}
+	c := treediff.Candidates{Members: []string{root}}
 	if q.GetTree() != nil {
 		if c, err = e.TreeCandidates(ctx, root, found.GetContainer(), q); err != nil {
 			return fmt.Errorf("list the tree: %w", err)

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"slices"
 
-	"tarn/agent/tree"
+	"tarn/agent/treediff"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
 // addReservations adds the reservations of a future share's datasets to found.
 func (e *Examiner) addReservations(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) (err error) {
-	c := tree.Candidates{Members: []string{q.GetDataset()}}
+	c := treediff.Candidates{Members: []string{q.GetDataset()}}
 	if q.GetTree() != nil {
 		c, err = e.TreeCandidates(ctx, q.GetDataset(), found.GetContainer(), q)
 	} else {

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -15,12 +15,12 @@ import (
 // foreseeTree previews the adoption of a tree, or of the root of its copy.
 func (e *Examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	root, err := e.Storage.Dataset(ctx, q.GetDataset())
-	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != place.Inert
+	container := q.GetTree().GetContainer() || !q.GetSecondary() && !q.GetBackup() && err == nil && inventory.IsContainer(root) && inventory.KindOf(root) != inplace.Inert
 	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
 	if found.PoolKey = root.InheritsPoolKey(); !container {
 		found, err = e.foreseeDataset(ctx, q)
-	} else if err = e.Places.Do(ctx, place.CheckTree, place.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
-		if why, refused := errors.AsType[place.Refusal](err); refused {
+	} else if err = e.Places.Do(ctx, inplace.CheckTree, inplace.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
+		if why, refused := errors.AsType[inplace.Refusal](err); refused {
 			found.Obstacle, err = why.Error(), nil
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"tarn/agent/conf"
+	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
-	"tarn/agent/tree"
-	"tarn/agent/ways"
+	"tarn/agent/treediff"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -21,7 +21,7 @@ import (
 
 // addWays adds the ways to the datasets of an adoption that has no other obstacle.
 func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) error {
-	server, err := ways.Read(hostparts.KernelConfig(e.Host))
+	server, err := foreign.Read(hostparts.KernelConfig(e.Host))
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found 
 	datasets := wayDatasets(c)
 	w := server.To(datasets, nil)
 	if q.GetSecondary() && q.GetPath() != "" && !found.GetContainer() && q.GetPath() != found.GetMountpoint() {
-		w.Exports = append(w.Exports, server.To([]ways.Dataset{{Name: q.GetDataset(), Mountpoint: q.GetPath()}}, nil).GetExports()...)
+		w.Exports = append(w.Exports, server.To([]foreign.Dataset{{Name: q.GetDataset(), Mountpoint: q.GetPath()}}, nil).GetExports()...)
 	}
 	for _, found := range w.GetExports() {
 		if q.GetSecondary() && found.GetReach() == tarnv1.ExportReach_EXPORT_REACH_DIRECTORY {
@@ -42,10 +42,10 @@ func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found 
 	w.KernelServer, w.AnyPort = e.Host.Export.Server == conf.ExportKernel, e.Host.Export.AnyPort
 	if !q.GetSecondary() {
 		w.Members, w.Waiting, w.ProxmoxDisks = c.Members, c.Waiting, proxmoxDisks(c.Members)
-		ways.AddPrefixes(ctx, w.GetExports(), net.DefaultResolver.LookupNetIP)
+		foreign.AddPrefixes(ctx, w.GetExports(), net.DefaultResolver.LookupNetIP)
 		w.Containers, _ = hostparts.OpenTargets(e.Host).Unbound(ctx, "", mountpointsOf(datasets)) // a promotion looks again
 	}
-	ways.FitReport(w)
+	foreign.FitReport(w)
 	// Unrelated datasets may lie below the container of a copy.
 	if found.Ways = w; w.GetKernelServer() && !(q.GetSecondary() && found.GetContainer()) {
 		found.Obstacle = exportObstacle(w.GetExports())
@@ -55,7 +55,7 @@ func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found 
 }
 
 // candidates returns the datasets of an adoption. Each dataset in the tree of a copy may become one.
-func (e *Examiner) candidates(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) (c tree.Candidates, err error) {
+func (e *Examiner) candidates(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) (c treediff.Candidates, err error) {
 	root := q.GetDataset()
 	if q.GetTree() != nil && !q.GetSecondary() {
 		return e.TreeCandidates(ctx, root, found.GetContainer(), q)
@@ -75,20 +75,20 @@ func (e *Examiner) candidates(ctx context.Context, q *tarnv1.ManageQuestion, fou
 	return c, err
 }
 
-func wayDatasets(c tree.Candidates) (all []ways.Dataset) {
+func wayDatasets(c treediff.Candidates) (all []foreign.Dataset) {
 	copied := map[string]bool{}
 	for _, name := range slices.Concat(c.Members, c.Waiting) {
 		copied[name] = true
 	}
 	for _, d := range c.Datasets {
 		if !d.Volume {
-			all = append(all, ways.Dataset{Name: d.Name, Mountpoint: d.Mountpoint, Properties: c.Properties[d.Name], LeftOut: !copied[d.Name]})
+			all = append(all, foreign.Dataset{Name: d.Name, Mountpoint: d.Mountpoint, Properties: c.Properties[d.Name], LeftOut: !copied[d.Name]})
 		}
 	}
 	return all
 }
 
-func mountpointsOf(datasets []ways.Dataset) (dirs []string) {
+func mountpointsOf(datasets []foreign.Dataset) (dirs []string) {
 	for _, d := range datasets {
 		if !d.LeftOut && d.Mountpoint != "" {
 			dirs = append(dirs, d.Mountpoint)
@@ -103,7 +103,7 @@ func exportObstacle(exports []*tarnv1.ForeignExport) string {
 	for _, e := range exports {
 		if e.GetHolder() == "" || e.GetReach() == tarnv1.ExportReach_EXPORT_REACH_CROSSMNT {
 			text := display.Export(e) + ": " + display.WholeExportRemedy(e)
-			return strings.ToValidUTF8(text[:min(len(text), tree.LongestObstacle)], "")
+			return strings.ToValidUTF8(text[:min(len(text), treediff.LongestObstacle)], "")
 		}
 	}
 	return ""

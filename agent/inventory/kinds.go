@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inplace"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -63,7 +63,7 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 		return nil
 	}
 	c := &tarnv1.DivergentCopy{
-		Dataset: d.Name, Epoch: m.Epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.Share, ReplicaId: m.Replica, GroupId: TreeOf(d), Backup: KindOf(d) == place.Inert,
+		Dataset: d.Name, Epoch: m.Epoch, UsedBytes: d.Used, Guid: uint64(d.GUID), ShareId: m.Share, ReplicaId: m.Replica, GroupId: TreeOf(d), Backup: KindOf(d) == inplace.Inert,
 		FormerDataset: strings.ToValidUTF8(d.Local(naming.MarkFormer), ""),
 		Reason:        tarnv1.DivergentReason(tarnv1.DivergentReason_value["DIVERGENT_REASON_"+strings.ToUpper(d.Local(naming.MarkReason))]),
 	}
@@ -82,7 +82,7 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 // CheckYield refuses to promote a share that is cloned from origin, the encrypted copy of a backup. It would become an
 // encryption root, which its type does not allow.
 func CheckYield(origin, clone zfs.Dataset) error {
-	if clone.Encrypted && KindOf(origin) == place.Inert && KindOf(clone) == "" {
+	if clone.Encrypted && KindOf(origin) == inplace.Inert && KindOf(clone) == "" {
 		return &zfs.Error{Op: "destroy", Object: origin.Name, Class: zfs.ErrHasClones, Text: "a share uses its key", Next: "`tarn share delete " + MarksOf(clone).Share + "` first"}
 	}
 	return nil
@@ -91,7 +91,7 @@ func CheckYield(origin, clone zfs.Dataset) error {
 // IsPoolCopy reports whether a dataset is the copy of a pool's root in a backup.
 func IsPoolCopy(d zfs.Dataset) bool {
 	source := properties.ParseRecorded(d.Local(zfs.PropRecorded)).Name
-	return KindOf(d) == place.Inert && source != "" && !strings.Contains(source, "/")
+	return KindOf(d) == inplace.Inert && source != "" && !strings.Contains(source, "/")
 }
 
 // ReasonPruned is the naming.MarkReason of a copy that has forked because another tool has pruned its source.

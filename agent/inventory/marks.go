@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/agent/inplace"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -111,25 +111,25 @@ func markedBy(d zfs.Dataset, mark, root string) string {
 }
 
 // KindOf returns whether a dataset is marked as the source or the copy of a backup, or "" for neither.
-func KindOf(d zfs.Dataset) place.Kind {
+func KindOf(d zfs.Dataset) inplace.Kind {
 	switch {
 	case d.Local(naming.MarkSource) != "":
-		return place.Source
+		return inplace.Source
 	case d.Local(naming.MarkInert) != "":
-		return place.Inert
+		return inplace.Inert
 	}
 	return ""
 }
 
 // AssignedKind returns whether a replica is assigned as the source or the copy of a backup, or "" for neither.
-func AssignedKind(a *tarnv1.Assignment) place.Kind {
+func AssignedKind(a *tarnv1.Assignment) inplace.Kind {
 	switch a.GetBackup() {
 	case tarnv1.BackupPart_BACKUP_PART_UNSPECIFIED:
 		return ""
 	case tarnv1.BackupPart_BACKUP_PART_SOURCE:
-		return place.Source
+		return inplace.Source
 	}
-	return place.Inert
+	return inplace.Inert
 }
 
 // NotedPeers returns the replica IDs in a dataset's tarn:peers mark, oldest first.

@@ -91,7 +91,7 @@ const MarkDeferred = "tarn:deferred"
 
 // Marks of an adopted dataset.
 const (
-	// MarkFrom is its former full name, and MarkWas its former state, encoded by home.Original.String.
+	// MarkFrom is its former full name, and MarkWas its former state, encoded by datasethome.Original.String.
 	MarkFrom = "tarn:managed-from"
 	MarkWas  = "tarn:managed-was"
 	// MarkEarlier is the createtxg of its newest snapshot at that time, if those up to it have to stay.

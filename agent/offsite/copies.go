@@ -11,9 +11,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/properties"
 	"tarn/internal/asof"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -70,7 +70,7 @@ func (c Copy) journal() asof.Journal {
 
 // Source describes the source of a backup's copy. It returns nil for other copies.
 func (c Copy) Source() *tarnv1.RecordedDataset {
-	if inventory.KindOf(c.Dataset) != place.Inert {
+	if inventory.KindOf(c.Dataset) != inplace.Inert {
 		return nil
 	}
 	r := properties.ParseRecorded(c.Local(zfs.PropRecorded))

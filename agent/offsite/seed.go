@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -35,7 +35,7 @@ func seedID(d zfs.Dataset) string {
 
 // TakeSeed makes a seed an orphan below root. It can be repeated after an interruption.
 func (l Local) TakeSeed(ctx context.Context, d zfs.Dataset, root string) error {
-	if err := home.CreateParent(ctx, l.Engine, root); err != nil {
+	if err := datasethome.CreateParent(ctx, l.Engine, root); err != nil {
 		return err
 	}
 	if d.Mounted {

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"tarn/agent/adoption"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -71,7 +71,7 @@ func (t Taking) check() error {
 
 // Take moves a dataset to the offers. It can be repeated after an interruption.
 func (l Local) Take(ctx context.Context, t Taking) error {
-	if err := home.CreateParent(ctx, l.Engine, path.Dir(t.To)); err != nil {
+	if err := datasethome.CreateParent(ctx, l.Engine, path.Dir(t.To)); err != nil {
 		return err
 	}
 	if t.ResumeToken != "" {
@@ -95,7 +95,7 @@ func (l Local) markAsTaken(ctx context.Context, t Taking) error {
 	if err != nil {
 		return err
 	}
-	props := home.Fit(map[string]string{
+	props := datasethome.Fit(map[string]string{
 		naming.MarkOffered: t.Name, naming.MarkTaken: strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10),
 		zfs.PropReadOnly: "on", zfs.PropCanMount: "noauto",
 	}, t.Dataset)

@@ -15,10 +15,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -40,7 +40,7 @@ type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
 	Targets  replicate.Targets          // optional
-	Places   home.Places                // optional
+	Places   datasethome.Places         // optional
 	Pools    map[string]*inventory.Pool // by name
 	Replicas Replicas
 	Wake     <-chan struct{}                    // triggers a sweep
@@ -48,7 +48,7 @@ type Orphans struct {
 	Yield    func(context.Context)              // called before each sweep of Run, to let urgent work go first; optional
 	Leased   func(replica, dataset string) bool // reports whether the dataset may be written; if nil, none may
 	// Binds is replicate.Config.Binds. Optional.
-	Binds func(ctx context.Context, event place.BindEvent, replicaID, dataset string)
+	Binds func(ctx context.Context, event inplace.BindEvent, replicaID, dataset string)
 	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
 	Endpoints func(context.Context) (map[string]string, error)
 	Log       *slog.Logger
@@ -220,10 +220,10 @@ func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset, unexport func(con
 		return err
 	}
 	if o.Binds != nil {
-		o.Binds(ctx, place.Unbind, d.User[naming.MarkReplica].Value, d.Name)
+		o.Binds(ctx, inplace.Unbind, d.User[naming.MarkReplica].Value, d.Name)
 	}
 	if tree := inventory.TreeOf(d); tree != "" && o.Places != nil {
-		_ = o.Places.Do(ctx, place.Clear, place.Place{Replica: d.User[naming.MarkReplica].Value, Tree: tree}) // the unmount fails, too
+		_ = o.Places.Do(ctx, inplace.Clear, inplace.Place{Replica: d.User[naming.MarkReplica].Value, Tree: tree}) // the unmount fails, too
 	}
 	return o.Storage.Unmount(ctx, d.Name, false)
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -44,7 +44,7 @@ func (o *Orphans) separateStranded(ctx context.Context, list []zfs.Dataset, base
 
 // separate moves d into dir. former is the name that it had in its tree. The marks come first, so that a repeat finds it.
 func (o *Orphans) separate(ctx context.Context, d zfs.Dataset, dir, former string) error {
-	err := o.Storage.Set(ctx, d.Name, home.Fit(map[string]string{
+	err := o.Storage.Set(ctx, d.Name, datasethome.Fit(map[string]string{
 		naming.MarkRole: inventory.RoleDivergent, naming.MarkOp: inventory.NoOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339),
 		naming.MarkFormer: former, naming.MarkBase: "0",
 	}, d))

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 )
 
 const inheritedValue = "=inherit"
@@ -17,7 +17,7 @@ const inheritedValue = "=inherit"
 // users can create symbolic links in them.
 func CheckPath(dir string, taken []string) error {
 	const next = "mount the dataset elsewhere first (zfs set mountpoint=/srv/NAME)"
-	if place.IsSystemPath(dir) {
+	if inplace.IsSystemPath(dir) {
 		return fmt.Errorf("%w: %s is a path of the operating system: %s", ErrRefused, dir, next)
 	}
 	for _, other := range taken {
@@ -68,7 +68,7 @@ func (s *Server) noteAdoption(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	r := place.Record{Renaming: place.Noted, Original: strings.Split(strings.ReplaceAll(strings.TrimSuffix(string(out), "\n"), "\t", "="), "\n")}
+	r := inplace.Record{Renaming: inplace.Noted, Original: strings.Split(strings.ReplaceAll(strings.TrimSuffix(string(out), "\n"), "\t", "="), "\n")}
 	r.Found = strings.TrimPrefix(r.Original[0], "mountpoint=")
 	rights, err := s.rights(ctx, dataset)
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *Server) beforeRename(ctx context.Context, args []string) error {
 		}
 	}
 	if r, enters := p.Places.Renamed(args[1]); enters && !p.inPlace(args[1]) {
-		r.Renaming = place.Taken
+		r.Renaming = inplace.Taken
 		return p.Places.PutRenamed(args[1], r, CheckPath)
 	}
 	return nil

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 )
 
 // The helper allows with a dataset outside of the base what puts it back as it was, and no more.
@@ -52,7 +52,7 @@ func TestAdoptionWidensLittle(t *testing.T) {
 			ran = append(ran, "adopt")
 			continue
 		}
-		places, err := place.Open(place.Config{Dir: dir}) // each call is that of a new helper
+		places, err := inplace.Open(inplace.Config{Dir: dir}) // each call is that of a new helper
 		if err != nil {
 			t.Fatal(err)
 		}

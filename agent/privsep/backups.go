@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/agent/inplace"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/zfs"
 )
 
@@ -25,7 +25,7 @@ func markOfSource(assignment string) error {
 
 // mayMount accepts the datasets that the agent may mount.
 func (p Policy) mayMount(dataset string) error {
-	if r, _ := p.Places.Of(dataset); r.Kind == place.Inert {
+	if r, _ := p.Places.Of(dataset); r.Kind == inplace.Inert {
 		return fmt.Errorf("dataset %s is the copy of a backup", dataset)
 	}
 	return p.orAdopted(p.is(kindReplica))(dataset)

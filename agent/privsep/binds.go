@@ -4,19 +4,19 @@ import (
 	"context"
 	"fmt"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 )
 
 // binds needs no check of its arguments: root only repeats the mounts that it has seen, or that /etc/fstab has.
-func (s *Server) binds(ctx context.Context, args []string) ([]place.Bind, error) {
+func (s *Server) binds(ctx context.Context, args []string) ([]inplace.Bind, error) {
 	if len(args) != 2 {
 		return nil, fmt.Errorf("%w: bind mounts need an event and a replica", ErrRefused)
 	}
-	return s.config.Policy.Places.TendBinds(ctx, place.BindEvent(args[0]), args[1])
+	return s.config.Policy.Places.TendBinds(ctx, inplace.BindEvent(args[0]), args[1])
 }
 
-// TendBinds has the helper call place.Store.TendBinds.
-func (c Client) TendBinds(ctx context.Context, event place.BindEvent, replica string) ([]place.Bind, error) {
+// TendBinds has the helper call inplace.Store.TendBinds.
+func (c Client) TendBinds(ctx context.Context, event inplace.BindEvent, replica string) ([]inplace.Bind, error) {
 	a, err := c.do(ctx, call{Verb: verbBinds, Args: []string{string(event), replica}})
 	return a.Binds, err
 }

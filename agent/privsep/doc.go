@@ -12,6 +12,6 @@
 // A compromised agent can still write and destroy replicas below the base, since that is its job. The
 // helper protects everything else on the machine.
 //
-// It imports zfs, agent/export and agent/endpoint for the NFS servers, agent/mirror, agent/place,
+// It imports zfs, agent/export and agent/endpoint for the NFS servers, agent/mirror, agent/inplace,
 // agent/units, and their messages.
 package privsep

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 	"tarn/zfs"
 )
 
@@ -47,8 +47,8 @@ func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
 		return a, fmt.Errorf("%w: a place is a replica, a path and a dataset", ErrRefused)
 	}
 	args := append(slices.Clone(asked.Args), "", "", "", "", "")
-	p := place.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true", Properties: args[6], Kind: place.Kind(args[7])}
-	if !slices.Contains([]place.Kind{"", place.Source, place.Inert}, p.Kind) {
+	p := inplace.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true", Properties: args[6], Kind: inplace.Kind(args[7])}
+	if !slices.Contains([]inplace.Kind{"", inplace.Source, inplace.Inert}, p.Kind) {
 		return a, fmt.Errorf("%w: no place is of the kind %.40q", ErrRefused, p.Kind)
 	}
 	switch asked.Verb {
@@ -57,11 +57,11 @@ func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
 	case verbPlaceClaim:
 		err = store.Claim(ctx, p)
 	case verbPlaceDo:
-		err = store.Do(ctx, place.Op(args[5]), p)
+		err = store.Do(ctx, inplace.Op(args[5]), p)
 	default:
 		err = store.Release(ctx, p.Replica)
 	}
-	if why, ok := errors.AsType[place.Refusal](err); ok {
+	if why, ok := errors.AsType[inplace.Refusal](err); ok {
 		if asked.Verb != verbPlaceDo { // tasks mostly wait for each other
 			s.log.Warn("place is refused", "dataset", p.Dataset, "path", p.Path, "err", why)
 		}
@@ -86,27 +86,27 @@ func (s *Server) screenFor(ctx context.Context, args []string) func(zfs.StreamHe
 	}
 }
 
-// Check has the helper call place.Store.Check.
-func (c Client) Check(ctx context.Context, p place.Place) error {
+// Check has the helper call inplace.Store.Check.
+func (c Client) Check(ctx context.Context, p inplace.Place) error {
 	return c.place(ctx, verbPlaceCheck, "", p)
 }
 
-// Claim has the helper call place.Store.Claim.
-func (c Client) Claim(ctx context.Context, p place.Place) error {
+// Claim has the helper call inplace.Store.Claim.
+func (c Client) Claim(ctx context.Context, p inplace.Place) error {
 	return c.place(ctx, verbPlaceClaim, "", p)
 }
 
-// Release has the helper call place.Store.Release.
+// Release has the helper call inplace.Store.Release.
 func (c Client) Release(ctx context.Context, replica string) error {
-	return c.place(ctx, verbPlaceRelease, "", place.Place{Replica: replica})
+	return c.place(ctx, verbPlaceRelease, "", inplace.Place{Replica: replica})
 }
 
-// Do has the helper call place.Store.Do.
-func (c Client) Do(ctx context.Context, op place.Op, p place.Place) error {
+// Do has the helper call inplace.Store.Do.
+func (c Client) Do(ctx context.Context, op inplace.Op, p inplace.Place) error {
 	return c.place(ctx, verbPlaceDo, op, p)
 }
 
-func (c Client) place(ctx context.Context, verb string, op place.Op, p place.Place) error {
+func (c Client) place(ctx context.Context, verb string, op inplace.Op, p inplace.Place) error {
 	args := []string{p.Replica, p.Path, p.Dataset}
 	if p.Tree != "" || op != "" || p.Kind != "" {
 		args = append(args, p.Tree, strconv.FormatBool(p.Nested), string(op))
@@ -129,6 +129,6 @@ func changesPlace(asked call) bool {
 	if asked.Verb != verbPlaceDo || len(asked.Args) != 6 {
 		return asked.Verb != verbPlaceCheck
 	}
-	op := place.Op(asked.Args[5])
-	return op != place.Flush && op != place.CheckHidden
+	op := inplace.Op(asked.Args[5])
+	return op != inplace.Flush && op != inplace.CheckHidden
 }

@@ -4,15 +4,15 @@ import (
 	"strings"
 	"testing"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 	"tarn/zfs"
 )
 
 // A place opens one dataset and one path, and nothing around them.
 func TestPlaceWidensLittle(t *testing.T) {
-	places, err := place.Open(place.Config{Dir: t.TempDir()})
+	places, err := inplace.Open(inplace.Config{Dir: t.TempDir()})
 	if err == nil {
-		err = places.Recall(place.Record{Place: place.Place{Replica: "r", Dataset: "tank/home", Path: "/home"}, Original: []string{"sharenfs=inherit"}})
+		err = places.Recall(inplace.Record{Place: inplace.Place{Replica: "r", Dataset: "tank/home", Path: "/home"}, Original: []string{"sharenfs=inherit"}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 	"tarn/zfs"
 )
 
@@ -31,7 +31,7 @@ type Policy struct {
 	// Adopt lets the agent adopt further datasets by a rename.
 	Adopt bool
 	// Places records the replicas in place, and the datasets that were adopted by a rename. It may be nil.
-	Places *place.Store
+	Places *inplace.Store
 
 	also  []string // additional assignments to allow, for tests
 	trees bool     // allow datasets at any depth, for the engine's tests

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"tarn/agent/export"
+	"tarn/agent/inplace"
 	"tarn/agent/mirror"
-	"tarn/agent/place"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -341,7 +341,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 		return a, changesPlace(asked), err
 	case verbBinds:
 		a.Binds, err = s.binds(ctx, asked.Args)
-		return a, len(asked.Args) > 0 && asked.Args[0] != string(place.Routine), err
+		return a, len(asked.Args) > 0 && asked.Args[0] != string(inplace.Routine), err
 	case verbTargetStart, verbTargetStop:
 		return a, true, s.target(ctx, asked)
 	case verbUnbound:

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"tarn/agent/endpoint"
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 	"tarn/zfs"
 )
 
@@ -110,10 +110,10 @@ type answer struct {
 	Endpoints []endpoint.Status `json:"endpoints,omitempty"`
 	Features  map[string]string `json:"features,omitempty"`
 	// Report is an encoded tarn.v1.ReplicaReport.
-	Report []byte       `json:"report,omitempty"`
-	Binds  []place.Bind `json:"binds,omitempty"`
+	Report []byte         `json:"report,omitempty"`
+	Binds  []inplace.Bind `json:"binds,omitempty"`
 	// Obstacle is the reason why a place is not granted.
-	Obstacle place.Refusal `json:"obstacle,omitempty"`
+	Obstacle inplace.Refusal `json:"obstacle,omitempty"`
 }
 
 const (

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
@@ -43,7 +43,7 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 // replica. It is the first change that an adoption makes.
 func (w *Worker) recordFormer(ctx context.Context) error {
 	d := w.s.f.former.Dataset
-	before, err := home.ReadOriginal(ctx, w.cfg.Engine, d)
+	before, err := datasethome.ReadOriginal(ctx, w.cfg.Engine, d)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	if d.Local(naming.MarkDeferred) != "" {
 		delete(before.Props, zfs.PropCanMount)
 	}
-	if earlier, err := home.OriginalOf(d); err == nil && d.Local(naming.MarkWas) != "" && w.s.inPlace() {
+	if earlier, err := datasethome.OriginalOf(d); err == nil && d.Local(naming.MarkWas) != "" && w.s.inPlace() {
 		before = earlier
 	} else if w.s.terms().IsOrphan(w.s.f.former) && !w.s.inPlace() && before.Props[zfs.PropMountpoint] == "" {
 		before.Path = "" // an orphan's default path is named after a replica that no longer exists
@@ -170,7 +170,7 @@ func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 }
 
 func (w *Worker) untie(ctx context.Context, v zfs.Version) error {
-	return home.Untie(ctx, w.cfg.Engine, v, w.cfg.ReplicaID, peerReplicas(w.s.a)...)
+	return datasethome.Untie(ctx, w.cfg.Engine, v, w.cfg.ReplicaID, peerReplicas(w.s.a)...)
 }
 
 // giveBack turns the replica's dataset, or the one whose adoption did not end, into a plain dataset.
@@ -180,14 +180,14 @@ func (w *Worker) giveBack(ctx context.Context) error {
 		d = w.s.f.former.Dataset
 	}
 	d, err := w.home().GiveBack(ctx, d, cmp.Or(name, d.Name))
-	if err == nil && home.WasMounted(d) {
+	if err == nil && datasethome.WasMounted(d) {
 		err = w.home().Mount(ctx, d.Name)
 	}
 	if err != nil {
 		return err
 	}
 	w.log.Info("dataset given back", "dataset", d.Name)
-	return home.Unmark(ctx, w.cfg.Engine, d)
+	return datasethome.Unmark(ctx, w.cfg.Engine, d)
 }
 
 func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version) error {

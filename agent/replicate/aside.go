@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -101,7 +101,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 			return fmt.Errorf("hold diverged snapshot: %w", err)
 		}
 	}
-	if err := home.CreateParent(ctx, w.cfg.Engine, w.l.divergents()); err != nil {
+	if err := datasethome.CreateParent(ctx, w.cfg.Engine, w.l.divergents()); err != nil {
 		return fmt.Errorf("make room aside: %w", err)
 	}
 	name, err := w.unusedAside(ctx)
@@ -247,7 +247,7 @@ func (w *Worker) finishAside(ctx context.Context) error {
 			return fmt.Errorf("give up the replica's path: %w", err)
 		}
 	}
-	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, home.Fit(map[string]string{
+	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, datasethome.Fit(map[string]string{
 		naming.MarkRole: inventory.RoleDivergent, naming.MarkOp: inventory.NoOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339), naming.MarkBase: w.s.f.common().String(),
 		naming.MarkEpoch: strconv.FormatUint(w.s.writtenEpoch(inventory.MarksOf(*w.s.f.moved)), 10),
 		zfs.PropQuota:    none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -25,14 +25,14 @@ import (
 
 // kind returns whether the replica is the source or the copy of a backup. The marks count, too, since an order to
 // remove a replica has no kind.
-func (s *state) kind() place.Kind {
+func (s *state) kind() inplace.Kind {
 	if kind := inventory.AssignedKind(s.a); kind != "" || s.f.ds == nil || !s.marked(s.f.marks) {
 		return kind
 	}
 	return inventory.KindOf(*s.f.ds)
 }
 
-func (s *state) isSource() bool { return s.kind() == place.Source }
+func (s *state) isSource() bool { return s.kind() == inplace.Source }
 
 // needsKey reports whether the replica cannot do its work without the dataset's key.
 func (s *state) needsKey() bool { return s.ownsKey() && s.kind() == "" }
@@ -79,7 +79,7 @@ func sourceRules(s *state) []rule {
 }
 
 func (w *Worker) checkSecrets(ctx context.Context) error {
-	err := w.cfg.Places.Do(ctx, place.CheckSecrets, place.Place{Dataset: w.l.dataset()})
+	err := w.cfg.Places.Do(ctx, inplace.CheckSecrets, inplace.Place{Dataset: w.l.dataset()})
 	w.s.source.mayLeaveSite = err == nil
 	return err
 }

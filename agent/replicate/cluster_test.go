@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/cadence"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/keys"
 	"tarn/agent/stream"
@@ -76,7 +76,7 @@ type testHost struct {
 	programs *testPrograms
 	// place and path are those of a replica in place.
 	place, path string
-	places      home.Places
+	places      datasethome.Places
 
 	stop   context.CancelFunc
 	done   chan error

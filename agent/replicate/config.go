@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"tarn/agent/cadence"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -47,7 +47,7 @@ type Config struct {
 	Base string
 	// Place is the dataset of a replica in place, which then needs Places; optional.
 	Place  string
-	Places home.Places
+	Places datasethome.Places
 	// Assigned returns the dataset of another replica on this host, or "" for an unknown ID; optional.
 	Assigned func(replicaID string) string
 	// Targets are the host's systemd targets; optional.
@@ -85,7 +85,7 @@ type Config struct {
 	Crowded func() bool
 	// AwaitParents returns how long a replica in place has to wait before it claims its name. It may be nil.
 	AwaitParents func(*tarnv1.Assignment) time.Duration
-	// AwaitGroup returns home.ErrWaits while a revert may not unmount a replica of a group yet. It may be nil.
+	// AwaitGroup returns datasethome.ErrWaits while a revert may not unmount a replica of a group yet. It may be nil.
 	AwaitGroup func(*tarnv1.Assignment) error
 	// MembersMounted reports whether all assigned members of a replica's group are mounted. It may be nil.
 	MembersMounted func(*tarnv1.Assignment) bool
@@ -106,7 +106,7 @@ type Config struct {
 	// Containers lists the containers that have a replica or its members mounted, and are not bound to it. Optional.
 	Containers func(ctx context.Context, replicaID string) ([]string, error)
 	// Binds is told before the replica is unmounted, after it is mounted, and when it has left. Optional.
-	Binds func(ctx context.Context, event place.BindEvent, replicaID, dataset string)
+	Binds func(ctx context.Context, event inplace.BindEvent, replicaID, dataset string)
 	// OnlyForeignExport reports whether other programs export a mountpoint, and tarn does not. Optional.
 	OnlyForeignExport func(mountpoint string) bool
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.

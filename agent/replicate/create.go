@@ -9,7 +9,7 @@ import (
 	"path"
 	"strconv"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
@@ -70,7 +70,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 // marks come first, so that a dataset of that name always has them. If it replaces an adopted dataset,
 // it inherits that dataset's path and the record for giving it back.
 func (w *Worker) installStaging(ctx context.Context) error {
-	props := home.Fit(restingProps(w.newMarks(inventory.RoleReplica)), *w.s.f.staging)
+	props := datasethome.Fit(restingProps(w.newMarks(inventory.RoleReplica)), *w.s.f.staging)
 	maps.Copy(w.s.withStays(props, *w.s.f.staging), w.s.f.managed())
 	maps.Copy(props, w.home().NewProperties())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }

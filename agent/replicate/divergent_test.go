@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/agent/datasethome"
 	"tarn/agent/divergent"
-	"tarn/agent/home"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/internal/testenv"
@@ -124,9 +124,9 @@ func (e outOfReach) Release(ctx context.Context, tag string, snapshots ...string
 func TestPurgeAfterTheOriginWasGivenBack(t *testing.T) {
 	_, a, aside := apart(t)
 	a.stop()
-	all, _, err := home.PlanLeave(t.Context(), a.fs, testPool)
+	all, _, err := datasethome.PlanLeave(t.Context(), a.fs, testPool)
 	check(t, err)
-	_, err = home.GiveBack(t.Context(), a.fs, all)
+	_, err = datasethome.GiveBack(t.Context(), a.fs, all)
 	check(t, err)
 	check(t, divergent.New(outOfReach{a.fs, a.dataset()}, testRoot).Purge(t.Context(), orderFor(aside)))
 	if _, _, there := a.fs.Peek(aside.GetDataset()); there {

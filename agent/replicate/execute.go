@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -169,7 +169,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		if err := w.mount(ctx); err != nil {
 			return err
 		}
-		w.tellBinds(ctx, place.Rebind)
+		w.tellBinds(ctx, inplace.Rebind)
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
 		w.s.foundMount = false
 		w.mountSeen()
@@ -178,7 +178,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		}
 	case doUnmount:
 		if err := w.unmount(ctx, name); err != nil {
-			if errors.Is(err, home.ErrWaits) {
+			if errors.Is(err, datasethome.ErrWaits) {
 				w.cfg.Team.askToClear()
 			}
 			return err
@@ -262,7 +262,7 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.Role != inventory.RoleReplica
 	force := over && !w.s.mustRemount() && f != nil && f.count >= forceAfter
-	w.tellBinds(ctx, place.Unbind)
+	w.tellBinds(ctx, inplace.Unbind)
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -33,7 +33,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
 	if a.kind == doExport {
-		w.tellBinds(ctx, place.Rebind) // also after an unmount that was given up
+		w.tellBinds(ctx, inplace.Rebind) // also after an unmount that was given up
 		if err := w.awaitTreeForExport(ctx); err != nil {
 			return err
 		}

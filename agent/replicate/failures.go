@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"tarn/agent/home"
-	"tarn/agent/place"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -51,14 +51,14 @@ func (f *failure) add(err error, now time.Time) {
 // clearsSoon reports whether err usually clears within moments, as when a peer has yet to catch up.
 func clearsSoon(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
-		errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrNotExist) || errors.Is(err, home.ErrWaits)
+		errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrNotExist) || errors.Is(err, datasethome.ErrWaits)
 }
 
 // isExpected reports whether err is expected in normal operation, for example because the source has not
 // yet received the assignment that this host has.
 func isExpected(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken) || errors.Is(err, home.ErrWaits)
+		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken) || errors.Is(err, datasethome.ErrWaits)
 }
 
 // quietFor is how long such errors may persist before they are reported.
@@ -87,7 +87,7 @@ func codes() []coded {
 		{zfs.ErrStreamRefused, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "look at the source host"},
 		{zfs.ErrStreamFlags, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, "`tarn replica mend SHARE/HOST` sends the copy anew, and keeps its states"},
 		{zfs.ErrBusy, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "close what is open on it"},
-		{home.ErrWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show NAME` lists their problems"},
+		{datasethome.ErrWaits, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "`tarn group show NAME` lists their problems"},
 		{zfs.ErrHeld, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nobody holds it"},
 		{zfs.ErrHasClones, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when there is no such clone"},
 		{zfs.ErrHasSnapshots, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_BUSY, "it goes on by itself when nothing is below it"},
@@ -115,7 +115,7 @@ func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence stri
 		// help.
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, sentence + " (a copy has no quota of its own: look above it on its host)"
 	}
-	if why, refused := errors.AsType[place.Refusal](err); refused {
+	if why, refused := errors.AsType[inplace.Refusal](err); refused {
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE, why.Error()
 	}
 	if _, refused := errors.AsType[propertiesRefused](err); refused {

@@ -7,7 +7,7 @@ import (
 	"path"
 	"strings"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -35,7 +35,7 @@ func (w *Worker) takeFormerRoot(ctx context.Context) error {
 		return err
 	}
 	if len(tree) > 1 {
-		return fmt.Errorf("%w: it waits until the new root has taken %s back", home.ErrWaits, tree[1].Name)
+		return fmt.Errorf("%w: it waits until the new root has taken %s back", datasethome.ErrWaits, tree[1].Name)
 	}
 	if err := zfs.Ignore(e.Release(ctx, naming.HoldDivergent, zfs.History(versions).Newest().FullName()), zfs.ErrNotExist); err != nil {
 		return err

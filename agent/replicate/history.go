@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -67,7 +67,7 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 		states = slices.DeleteFunc(states, func(v zfs.Version) bool { return !naming.IsMarked(v.Name) })
 	}
 	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
-	if q.GetAt() != nil && inventory.AssignedKind(w.newestAssignment()) == place.Inert { // a clone may follow
+	if q.GetAt() != nil && inventory.AssignedKind(w.newestAssignment()) == inplace.Inert { // a clone may follow
 		d, _ := w.cfg.Engine.Dataset(ctx, w.l.dataset()) // the clone reports a failure
 		if answer.Volume = d.Volume; d.Encrypted && !d.KeyLoaded {
 			answer.LockedRoot = d.EncryptionRoot

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"tarn/agent/adoption"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
@@ -47,10 +47,10 @@ func (h *testHost) portrait(name string) string {
 	if !ok {
 		return "none"
 	}
-	props, err := h.fs.Get(ctx, name, home.Managed()...)
+	props, err := h.fs.Get(ctx, name, datasethome.Managed()...)
 	h.c.must(err)
 	out := fmt.Sprintf("guid %v mounted %v at %q ro %v quota %v", ds.GUID, ds.Mounted, ds.Mountpoint, ds.ReadOnly, ds.Quota)
-	for _, p := range home.Managed() {
+	for _, p := range datasethome.Managed() {
 		out += fmt.Sprintf("\n%s %v", p, setOrNot(p, props[p]))
 	}
 	var marks []string

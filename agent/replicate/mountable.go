@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/internal/display"
 	"tarn/zfs"
 )
@@ -19,7 +19,7 @@ func (s *state) formerPath() string {
 	if s.inPlace() {
 		return s.place.path
 	}
-	before, err := home.OriginalOf(*s.f.ds)
+	before, err := datasethome.OriginalOf(*s.f.ds)
 	if err != nil {
 		return ""
 	}

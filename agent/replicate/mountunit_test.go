@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -60,9 +60,9 @@ func TestKernelMountUnits(t *testing.T) {
 	a.start()
 	c.until("the unit is gone", func() bool { return !a.hasUnit(name) })
 	a.kill()
-	all, _, err := home.PlanLeave(t.Context(), a.fs, a.pool)
+	all, _, err := datasethome.PlanLeave(t.Context(), a.fs, a.pool)
 	c.must(err)
-	_, err = home.GiveBack(t.Context(), a.fs, all)
+	_, err = datasethome.GiveBack(t.Context(), a.fs, all)
 	if c.must(err); !a.hasUnit(name) {
 		t.Error("the dataset has no unit after leaving")
 	}
@@ -83,9 +83,9 @@ func TestMountUnitIsPreventedAndRestored(t *testing.T) {
 		c.until("writable", func() bool { return a.report().GetWritable() })
 		a.kill()
 		during := a.peek().Local(zfs.PropSystemdIgnore)
-		all, _, err := home.PlanLeave(t.Context(), a.fs, a.pool)
+		all, _, err := datasethome.PlanLeave(t.Context(), a.fs, a.pool)
 		c.must(err)
-		_, err = home.GiveBack(t.Context(), a.fs, all)
+		_, err = datasethome.GiveBack(t.Context(), a.fs, all)
 		if c.must(err); during != on || a.peek().Local(zfs.PropSystemdIgnore) != own {
 			t.Errorf("%q became %q, and then %q", own, during, a.peek().Local(zfs.PropSystemdIgnore))
 		}

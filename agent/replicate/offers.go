@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"tarn/agent/adoption"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/stream"
 	"tarn/zfs"
@@ -35,7 +35,7 @@ func (w *Worker) takeOffer(ctx context.Context) error {
 	if w.s.noOffer = err == nil && offer.Name == ""; offer.Name == "" {
 		return err
 	}
-	if err := home.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+inventory.StagingDir); err != nil {
+	if err := datasethome.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+inventory.StagingDir); err != nil {
 		return fmt.Errorf("make staging area: %w", err)
 	}
 	w.log.Info("the replica continues from an offered dataset", "dataset", offer.GetFormerDataset())

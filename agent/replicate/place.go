@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"tarn/agent/adoption"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -21,11 +21,11 @@ import (
 // plane then assigns that name to a new worker.
 
 // home returns the place where the replica's dataset lives.
-func (w *Worker) home() home.Home { return w.homeIn(w.s.a.GetGroupId(), w.s.kind()) }
+func (w *Worker) home() datasethome.Home { return w.homeIn(w.s.a.GetGroupId(), w.s.kind()) }
 
 // homeIn is home for any goroutine. tree is the id of the replica's group.
-func (w *Worker) homeIn(tree string, kind place.Kind) home.Home {
-	return home.Of(home.Config{
+func (w *Worker) homeIn(tree string, kind inplace.Kind) datasethome.Home {
+	return datasethome.Of(datasethome.Config{
 		Engine: w.cfg.Engine, Places: w.cfg.Places, Base: w.l.root(), Replica: w.l.replica, Dataset: w.l.place, Tree: tree, Kind: kind,
 		Unprivileged: w.cfg.Unprivileged, NoPaths: w.cfg.Lacks.MountProperties, BeforeRename: w.pauseClones,
 	})
@@ -89,7 +89,7 @@ func (w *Worker) claim(ctx context.Context) error {
 	dir, nested := s.wantedPath(), w.cfg.LiesInMember != nil && w.cfg.LiesInMember(s.a)
 	next := placement{granted: true, wanted: dir, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
 	refused := w.home().Claim(ctx, dir, nested)
-	if _, taken := errors.AsType[place.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {
+	if _, taken := errors.AsType[inplace.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {
 		return refused
 	}
 	if next.complete = refused == nil; !next.complete {
@@ -163,14 +163,14 @@ func (w *Worker) leftAlone() bool {
 func (w *Worker) finish(ctx context.Context) error {
 	err := w.stopTarget(ctx)
 	if err == nil {
-		w.tellBinds(ctx, place.ForgetBinds)
+		w.tellBinds(ctx, inplace.ForgetBinds)
 		err = w.home().Release(ctx)
 	}
 	w.s.gone = err == nil
 	return err
 }
 
-func (w *Worker) tellBinds(ctx context.Context, event place.BindEvent) {
+func (w *Worker) tellBinds(ctx context.Context, event inplace.BindEvent) {
 	if w.cfg.Binds != nil {
 		w.cfg.Binds(ctx, event, w.cfg.ReplicaID, w.l.dataset())
 	}

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -32,7 +32,7 @@ func (h *testHost) inPlace(name, path string) {
 	if h.places != nil {
 		return
 	}
-	store, err := place.Open(place.Config{Dir: h.c.t.TempDir(), Engine: h.fs, Bases: map[string]string{h.root(): "/" + h.root()}, NoPaths: directory})
+	store, err := inplace.Open(inplace.Config{Dir: h.c.t.TempDir(), Engine: h.fs, Bases: map[string]string{h.root(): "/" + h.root()}, NoPaths: directory})
 	h.c.must(err)
 	h.places = store
 }
@@ -82,7 +82,7 @@ func TestAdoptionInPlaceNeedsNoUnmount(t *testing.T) {
 	if now := a.portrait(foreignName); now != before {
 		t.Errorf("was\n%s\nis\n%s", before, now)
 	}
-	if _, held := a.places.(*place.Store).Of(foreignName); held {
+	if _, held := a.places.(*inplace.Store).Of(foreignName); held {
 		t.Error("the place is still claimed")
 	}
 }

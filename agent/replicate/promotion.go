@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -152,7 +152,7 @@ func (w *Worker) tellTeam() {
 	waits := w.s.starting && !w.s.held && w.refusal == nil
 	for k, f := range w.failures {
 		switch from := f.since.Add(quietFor); {
-		case errors.Is(f.err, home.ErrWaits):
+		case errors.Is(f.err, datasethome.ErrWaits):
 			waits = waits || len(w.cfg.Team.Blocked()) == 0
 		case k != doPrune && (blocked.IsZero() || from.Before(blocked)):
 			blocked = from
@@ -175,7 +175,7 @@ func (w *Worker) tellTeam() {
 // error while they advance.
 func (w *Worker) tolerates(f *failure) bool {
 	owner := w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE || demotes(w.s.a)
-	return f.tolerated() || owner && errors.Is(f.err, home.ErrWaits) && len(w.cfg.Team.Blocked()) == 0 && w.cfg.Team.Stalled(f.since) < MemberPatience
+	return f.tolerated() || owner && errors.Is(f.err, datasethome.ErrWaits) && len(w.cfg.Team.Blocked()) == 0 && w.cfg.Team.Stalled(f.since) < MemberPatience
 }
 
 // inPause reports whether retention would keep clients waiting. A target that cannot receive may need its room.

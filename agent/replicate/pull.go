@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/agent/properties"
 	"tarn/agent/stream"
 	"tarn/zfs"
@@ -25,7 +25,7 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	target := w.l.dataset()
 	if staging {
 		target = w.l.staging()
-		if err := home.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+inventory.StagingDir); err != nil {
+		if err := datasethome.CreateParent(ctx, w.cfg.Engine, w.l.root()+"/"+inventory.StagingDir); err != nil {
 			return fmt.Errorf("make staging area: %w", err)
 		}
 	}
@@ -59,7 +59,7 @@ type pullJob struct {
 
 func (w *Worker) job(a action, target string) pullJob {
 	p := &w.s.props
-	job := pullJob{req: w.request(a), target: target, raw: w.s.a.GetEncrypted(), volumes: w.s.kind() == place.Inert}
+	job := pullJob{req: w.request(a), target: target, raw: w.s.a.GetEncrypted(), volumes: w.s.kind() == inplace.Inert}
 	job.req.Flags, job.req.Unfit.GUID = cmp.Or(w.s.lighter, job.req.Flags), w.unfit
 	if a.kind == doPullStaging {
 		job.askProperties, job.setProperties = true, !w.s.bareStream

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/adoption"
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/properties"
@@ -288,7 +288,7 @@ func (w *Worker) act(ctx context.Context, a action) {
 	}
 	if err != nil {
 		// If all members of a large tree read their facts again, that would delay the one for which they wait.
-		w.stale = w.stale || !w.s.starting || !errors.Is(err, home.ErrWaits)
+		w.stale = w.stale || !w.s.starting || !errors.Is(err, datasethome.ErrWaits)
 		if ctx.Err() == nil {
 			w.failed(a.kind, err)
 		}

@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	"tarn/agent/properties"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -259,7 +259,7 @@ func (w *Worker) takeListing() {
 // properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
-	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == place.Source {
+	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == inplace.Source {
 		values[zfs.PropRecorded] = properties.Record(w.l.dataset(), own)
 	}
 	return w.cfg.Board.SetProperties(w.cfg.ReplicaID, values), beyond

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -123,7 +123,7 @@ func managedSentAgain(t *testing.T, on maker) {
 	a.foreign(foreignName)
 	ds, _, _ := a.fs.Peek(foreignName)
 	path := ds.Mountpoint
-	props, err := a.fs.Get(t.Context(), foreignName, home.Managed()...)
+	props, err := a.fs.Get(t.Context(), foreignName, datasethome.Managed()...)
 	c.must(err)
 	a.lease.set(1)
 	a.assign(manages(a.active(1), foreignName))
@@ -149,9 +149,9 @@ func managedSentAgain(t *testing.T, on maker) {
 	}
 	a.assign(manages(a.assignment(tarnv1.Role_ROLE_RELEASING, 2), foreignName))
 	c.until("given back", func() bool { return a.report().GetGone() })
-	now, err := a.fs.Get(t.Context(), foreignName, home.Managed()...)
+	now, err := a.fs.Get(t.Context(), foreignName, datasethome.Managed()...)
 	c.must(err)
-	for _, p := range home.Managed() {
+	for _, p := range datasethome.Managed() {
 		if setOrNot(p, now[p]) != setOrNot(p, props[p]) {
 			t.Errorf("%s was %v, is %v", p, props[p], now[p])
 		}

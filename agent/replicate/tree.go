@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -36,11 +36,11 @@ func (w *Worker) awaitTreeForExport(ctx context.Context) error {
 	return w.awaitMounts(ctx)
 }
 
-// awaitMounts returns home.ErrWaits while members of the tree are not mounted. Root's record also has the orphans in the
+// awaitMounts returns datasethome.ErrWaits while members of the tree are not mounted. Root's record also has the orphans in the
 // tree, which stay unmounted.
 func (w *Worker) awaitMounts(ctx context.Context) error {
 	err := w.home().AwaitMounts(ctx)
-	if errors.Is(err, home.ErrWaits) && w.cfg.MembersMounted != nil && w.cfg.MembersMounted(w.s.a) {
+	if errors.Is(err, datasethome.ErrWaits) && w.cfg.MembersMounted != nil && w.cfg.MembersMounted(w.s.a) {
 		return nil
 	}
 	return err
@@ -53,7 +53,7 @@ func (s *state) mustMove() bool {
 }
 
 func (w *Worker) moveInTree(ctx context.Context) error {
-	return w.cfg.Places.Do(ctx, place.Move, place.Place{Replica: w.l.replica, Dataset: w.s.a.GetWantedDataset()})
+	return w.cfg.Places.Do(ctx, inplace.Move, inplace.Place{Replica: w.l.replica, Dataset: w.s.a.GetWantedDataset()})
 }
 
 // restoreParents prepares the name of a member that has no dataset. Its parent may have been renamed without it, and a
@@ -76,7 +76,7 @@ func (w *Worker) checkNoMembersBelow(ctx context.Context) error {
 	list, err := w.cfg.Engine.Datasets(ctx, w.l.place)
 	for _, d := range list {
 		if id := inventory.PlacedBy(d, w.l.root()); id != "" && id != w.l.replica && w.cfg.Assigned(id) != "" {
-			return fmt.Errorf("%w: it waits until %s has been renamed or put aside", home.ErrWaits, d.Name)
+			return fmt.Errorf("%w: it waits until %s has been renamed or put aside", datasethome.ErrWaits, d.Name)
 		}
 	}
 	return err

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -77,7 +77,7 @@ func (w *Worker) dropOwnSnapshots(ctx context.Context) error {
 	return w.dropSnapshots(ctx, *w.s.f.ds)
 }
 
-// awaitDeletionsBelow returns home.ErrWaits while members below the dataset are assigned, and notes those that have stayed.
+// awaitDeletionsBelow returns datasethome.ErrWaits while members below the dataset are assigned, and notes those that have stayed.
 func (w *Worker) awaitDeletionsBelow(ctx context.Context) error {
 	if !w.s.inTree() || !w.s.a.GetKeepUnsent() {
 		return nil
@@ -87,7 +87,7 @@ func (w *Worker) awaitDeletionsBelow(ctx context.Context) error {
 		switch id := inventory.PlacedBy(d, w.l.root()); {
 		case id == "" || id == w.l.replica:
 		case w.cfg.Assigned(id) != "":
-			return fmt.Errorf("%w: it waits until %s has been deleted", home.ErrWaits, d.Name)
+			return fmt.Errorf("%w: it waits until %s has been deleted", datasethome.ErrWaits, d.Name)
 		default:
 			w.s.orphanBelow = true
 		}

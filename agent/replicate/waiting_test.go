@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -33,7 +33,7 @@ func TestCopyWithASuspendedExportGetsAnotherPath(t *testing.T) {
 	c, a, b := pairInPlace(t, inMemory)
 	c.until("the copy is mounted", func() bool { return b.report().GetMountpoint() == b.path })
 	b.exports.mu.Lock()
-	b.exports.paths = b.places.(*place.Store).Paths
+	b.exports.paths = b.places.(*inplace.Store).Paths
 	b.exports.mu.Unlock()
 	b.path = "/tank/other"
 	moved := b.secondary(1, a)

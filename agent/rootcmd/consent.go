@@ -8,8 +8,8 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/hostparts"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
-	"tarn/agent/place"
 )
 
 // AllowDataset records that root lets tarn keep a dataset in place, mounted at dir. With tree
@@ -19,14 +19,14 @@ func AllowDataset(cfg conf.Config, dataset, dir string, tree bool) error {
 	if _, ok := cfg.Pool(pool); !ok {
 		return fmt.Errorf("%s is on no pool that this host uses: give the dataset's full name first, and then its path", dataset)
 	}
-	return place.Allow(cfg.RootDir(), dataset, dir, tree)
+	return inplace.Allow(cfg.RootDir(), dataset, dir, tree)
 }
 
 // Hand is AllowDataset for an existing dataset or tree at its present mountpoint, if that needs root's consent.
 // takeBack undoes it, unless it had been allowed before.
 func Hand(ctx context.Context, cfg conf.Config, dataset string, tree bool) (takeBack func() error, err error) {
 	takeBack = func() error { return nil }
-	if cfg.Helper.Socket == "" || place.Handed(cfg.RootDir(), dataset, tree) {
+	if cfg.Helper.Socket == "" || inplace.Handed(cfg.RootDir(), dataset, tree) {
 		return takeBack, nil
 	}
 	storage, err := hostparts.RootStorage(cfg)
@@ -34,13 +34,13 @@ func Hand(ctx context.Context, cfg conf.Config, dataset string, tree bool) (take
 		return takeBack, err
 	}
 	d, err := storage.Dataset(ctx, dataset)
-	if err = errors.Join(err, storage.Close()); err != nil || !tree && cfg.Helper.Adopt && !place.IsSystemPath(inventory.PathOf(d)) {
+	if err = errors.Join(err, storage.Close()); err != nil || !tree && cfg.Helper.Adopt && !inplace.IsSystemPath(inventory.PathOf(d)) {
 		return takeBack, err
 	}
 	if err := AllowDataset(cfg, dataset, inventory.PathOf(d), tree); err != nil {
 		return takeBack, err
 	}
-	return func() error { return place.Disallow(cfg.RootDir(), dataset, tree) }, nil
+	return func() error { return inplace.Disallow(cfg.RootDir(), dataset, tree) }, nil
 }
 
 // AllowBackup records root's consent to a backup of a dataset or a tree. takeBack restores the former consent.
@@ -49,10 +49,12 @@ func AllowBackup(cfg conf.Config, dataset string, tree, withKeys bool) (takeBack
 	if _, ok := cfg.Pool(pool); !ok {
 		return func() error { return nil }, fmt.Errorf("%s is on no pool that this host uses: `tarn setup --pool %s` adds it", dataset, pool)
 	}
-	set := func(c place.Consent) (place.Consent, error) { return place.SetConsent(cfg.RootDir(), dataset, tree, c) }
-	former, err := set(map[bool]place.Consent{false: place.Backup, true: place.BackupWithKeys}[withKeys])
+	set := func(c inplace.Consent) (inplace.Consent, error) {
+		return inplace.SetConsent(cfg.RootDir(), dataset, tree, c)
+	}
+	former, err := set(map[bool]inplace.Consent{false: inplace.Backup, true: inplace.BackupWithKeys}[withKeys])
 	takeBack = func() error { _, err := set(former); return err }
-	if former == place.BackupWithKeys { // a repeated command does not narrow it
+	if former == inplace.BackupWithKeys { // a repeated command does not narrow it
 		err = takeBack()
 	}
 	return takeBack, err
@@ -60,7 +62,7 @@ func AllowBackup(cfg conf.Config, dataset string, tree, withKeys bool) (takeBack
 
 // HandNewTree is AllowDataset for a tree that a recovery makes. Root has to allow a directory of the system by itself.
 func HandNewTree(cfg conf.Config, dataset, dir string) error {
-	if cfg.Helper.Socket == "" || place.Handed(cfg.RootDir(), dataset, true) || place.IsSystemPath(dir) {
+	if cfg.Helper.Socket == "" || inplace.Handed(cfg.RootDir(), dataset, true) || inplace.IsSystemPath(dir) {
 		return nil
 	}
 	return AllowDataset(cfg, dataset, dir, true)

@@ -12,12 +12,12 @@ import (
 	"syscall"
 
 	"tarn/agent/conf"
+	"tarn/agent/datasethome"
 	"tarn/agent/export"
-	"tarn/agent/home"
 	"tarn/agent/hostparts"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -25,7 +25,7 @@ import (
 // Departure turns the replicas of a host back into plain datasets, without agent or control plane. It
 // requires root.
 type Departure struct {
-	Datasets []home.Leaving
+	Datasets []datasethome.Leaving
 	// Aside lists the divergent copies, which are left unchanged.
 	Aside []string
 	// Unmounted has, after Run, the errors of the datasets that could not be mounted and are no active replicas.
@@ -43,7 +43,7 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 	}
 	d := &Departure{storage: storage, pools: pools}
 	for _, pool := range pools {
-		all, aside, err := home.PlanLeave(ctx, storage, pool)
+		all, aside, err := datasethome.PlanLeave(ctx, storage, pool)
 		if err != nil {
 			return nil, errors.Join(err, storage.Close())
 		}
@@ -76,10 +76,10 @@ func (d *Departure) Run(ctx context.Context) (err error) {
 	bases := map[string]bool{}
 	for _, l := range d.Datasets {
 		if bases[l.Base()] = true; l.InPlace() && l.Dataset.Mountpoint != "" {
-			_ = place.Seal(l.Dataset.Mountpoint, false) // its file system may have no such flag
+			_ = inplace.Seal(l.Dataset.Mountpoint, false) // its file system may have no such flag
 		}
 	}
-	d.Unmounted, err = home.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
+	d.Unmounted, err = datasethome.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
 	errs := []error{err}
 	delete(bases, "")
 	for _, pool := range d.pools {
@@ -97,7 +97,7 @@ func (d *Departure) Run(ctx context.Context) (err error) {
 // replicas that ZFS would mount at boot.
 func (d *Departure) restoreOthers(ctx context.Context, pool string) error {
 	list, err := d.storage.Datasets(ctx, pool)
-	if err = cmp.Or(err, place.EndDeferrals(ctx, d.storage, list), place.EndSparing(ctx, d.storage, list)); err != nil {
+	if err = cmp.Or(err, inplace.EndDeferrals(ctx, d.storage, list), inplace.EndSparing(ctx, d.storage, list)); err != nil {
 		return err
 	}
 	below := map[string]bool{}
@@ -207,10 +207,10 @@ func (d *Departure) PlainExports(cfg conf.Config) (lines []string, err error) {
 
 // ReturnBinds restores the bind mounts that tarn has removed, and ends their record. It requires root, and a helper that is
 // stopped.
-func ReturnBinds(cfg conf.Config) error { return place.ReturnBinds(cfg.RootDir()) }
+func ReturnBinds(cfg conf.Config) error { return inplace.ReturnBinds(cfg.RootDir()) }
 
 // ForgetBackups ends the agent's rights to all sources of backups. It requires root, and a helper that is stopped.
-func ForgetBackups(cfg conf.Config) error { return place.ForgetSources(cfg.RootDir()) }
+func ForgetBackups(cfg conf.Config) error { return inplace.ForgetSources(cfg.RootDir()) }
 
 // ForgetHost removes the data directory's host id, so that the next certificate sets a new one.
 func ForgetHost(dataDir string) error { return os.RemoveAll(filepath.Join(dataDir, conf.HostIDFile)) }

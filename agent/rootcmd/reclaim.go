@@ -9,9 +9,9 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/hostparts"
+	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/place"
 	"tarn/internal/durable"
 	"tarn/zfs"
 )
@@ -33,11 +33,11 @@ func PlanReclaim(ctx context.Context, cfg conf.Config, pool, former string) (all
 	err = withPool(ctx, pool, func(storage conf.Storage, list []zfs.Dataset) error {
 		for _, d := range list {
 			mark := d.User[naming.MarkReplica]
-			recorded, _, err := place.Recorded(cfg.RootDir(), mark.Value)
+			recorded, _, err := inplace.Recorded(cfg.RootDir(), mark.Value)
 			if err != nil {
 				return err
 			}
-			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && place.WasSource(cfg.RootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
+			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && inplace.WasSource(cfg.RootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
 			placed := source || recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
 			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.Root(pool)+"/") {
 				continue

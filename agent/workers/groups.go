@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent/home"
+	"tarn/agent/datasethome"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -64,14 +64,14 @@ func (w *Set) LiesInMember(as *tarnv1.Assignment) bool {
 // has no mount that its members would keep busy, so it waits for them here.
 func (w *Set) AwaitGroup(as *tarnv1.Assignment) error {
 	if root := w.Worker(as.GetGroupReplicaId()); root != nil && root.Bound() {
-		return fmt.Errorf("%w: it waits until the units that are bound to the group have stopped", home.ErrWaits)
+		return fmt.Errorf("%w: it waits until the units that are bound to the group have stopped", datasethome.ErrWaits)
 	}
 	if as.GetContainer() == "" {
 		return nil
 	}
 	for _, m := range w.Assignments() {
 		if m.GetGroupReplicaId() == as.GetReplicaId() && m.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.Report(m.GetReplicaId()).GetMountpoint() != "" {
-			return fmt.Errorf("%w: it waits until %s is unmounted", home.ErrWaits, m.GetDataset())
+			return fmt.Errorf("%w: it waits until %s is unmounted", datasethome.ErrWaits, m.GetDataset())
 		}
 	}
 	return nil

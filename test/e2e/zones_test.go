@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tarn/agent/place"
+	"tarn/agent/inplace"
 	"tarn/cmd/tarn/dev"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -232,7 +232,7 @@ func TestLostZoneWithATree(t *testing.T) {
 		requireAllOfRoot(t, "needs root and /dev/fuse for zfs-fuse")
 	}
 	path := filepath.Join(t.TempDir(), "users")
-	t.Cleanup(func() { _ = place.Seal(path, false) }) // the agents seal the empty mountpoint
+	t.Cleanup(func() { _ = inplace.Seal(path, false) }) // the agents seal the empty mountpoint
 	c := start(t, dev.Options{Servers: 1, Agents: 4, Zones: 2, Storage: "zfs"})
 	c.must("share-type", "create", "gold", "--replication-type", "dr", "--rpo", "10s", "-e", "tarn:replicas=2", "-e", "snapshot_support=true")
 	top := strings.Fields(c.on("agent2", "zpool", "list", "-H", "-o", "name"))[0] + "/users"

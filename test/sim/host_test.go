@@ -15,7 +15,7 @@ import (
 	"tarn/agent/conf"
 	"tarn/agent/deadman"
 	"tarn/agent/deadman/wire"
-	inplace "tarn/agent/place"
+	inplace "tarn/agent/inplace"
 	"tarn/zfs/memzfs"
 )
 

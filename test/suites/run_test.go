@@ -105,7 +105,7 @@ func TestNeededSuites(t *testing.T) {
 		}
 	}
 	write(t, filepath.Join(dir, "zfs/dirzfs/internal/tree/new.go"), "")
-	for _, file := range []string{"agent/tree/DESIGN.md", "agent/gluster/a.go", "agent/mirror/b.go"} {
+	for _, file := range []string{"agent/treediff/DESIGN.md", "agent/gluster/a.go", "agent/mirror/b.go"} {
 		write(t, filepath.Join(dir, file), "")
 	}
 	var out strings.Builder

@@ -1,4 +1,4 @@
-// Package tree is the content-addressed form of a directory tree: a root object
+// Package treediff is the content-addressed form of a directory tree: a root object
 // that names a directory, directories cut into segments of entries, files cut into
 // chunks. An object's hash covers all below it, so unchanged parts are shared.
 //

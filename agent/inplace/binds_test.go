@@ -1,0 +1,280 @@
+package inplace
+
+import (
+	"context"
+	"os"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/internal/mounts"
+	"tarn/zfs"
+	"tarn/zfs/zfstest/realzfs"
+)
+
+// bindRig is a replica on a real pool, and a directory for its bind mounts.
+type bindRig struct {
+	*testing.T
+	store                       *Store
+	engine                      *zfs.Host
+	replica, dataset, home, out string
+}
+
+func newBindRig(t *testing.T) *bindRig {
+	pool := realzfs.NewPool(t, 128)
+	e, err := zfs.New(zfs.Config{Pools: []string{pool.Name}})
+	must(t, err)
+	r := &bindRig{T: t, engine: e, replica: "r", dataset: pool.Name + "/media", home: pool.Dir + "/media", out: t.TempDir()}
+	must(t, unix.Mount("none", r.out, "tmpfs", 0, ""))
+	t.Cleanup(func() { must(t, unix.Unmount(r.out, unix.MNT_DETACH)) })
+	r.store, err = Open(Config{
+		Dir: t.TempDir(), Engine: e, Bases: map[string]string{pool.Name + "/tarn": pool.Dir + "/tarn"}, Fstab: r.out + "/fstab",
+		Unsealed: func(dir string, err error) { t.Logf("%s: %v", dir, err) },
+	})
+	must(t, err, e.Create(t.Context(), r.dataset, nil, false), e.Mount(t.Context(), r.dataset))
+	must(t, r.store.Claim(t.Context(), Place{Replica: "r", Dataset: r.dataset, Path: r.home, Tree: "t"}), os.Mkdir(r.home+"/films", 0o755), os.WriteFile(r.home+"/films/a", nil, 0o644))
+	t.Cleanup(func() { must(t, r.store.Release(context.Background(), "r")) })
+	return r
+}
+
+func (r *bindRig) bind(source, name string) string {
+	dir := r.out + "/" + name
+	must(r.T, os.Mkdir(dir, 0o755), unix.Mount(r.home+source, dir, "", unix.MS_BIND, ""))
+	return dir
+}
+
+func (r *bindRig) tend(event BindEvent) []Bind {
+	r.Helper()
+	all, err := r.store.TendBinds(r.Context(), event, r.replica)
+	must(r.T, err)
+	return all
+}
+
+func (r *bindRig) unmount() {
+	r.tend(Unbind)
+	must(r.T, r.engine.Unmount(r.Context(), r.dataset, false))
+}
+
+func (r *bindRig) mount() []Bind {
+	must(r.T, r.engine.Mount(r.Context(), r.dataset))
+	return r.tend(Rebind)
+}
+
+// expect checks a directory: "rw" or "ro" for a mount of the dataset, and otherwise "sealed" or "open".
+func (r *bindRig) expect(dir, want string) {
+	r.Helper()
+	table, err := mounts.Read()
+	got := "sealed"
+	if m, _ := table.At(dir); m.Source == r.dataset {
+		got, _, _ = strings.Cut(m.Options, ",")
+	} else if os.Mkdir(dir+"/probe", 0o700) == nil {
+		got, err = "open", os.Remove(dir+"/probe")
+	}
+	if err != nil || got != want {
+		r.Errorf("%s is %s, want %s: %v", dir, got, want, err)
+	}
+}
+
+func TestBindMountsComeBackWithTheirDataset(t *testing.T) {
+	r := newBindRig(t)
+	whole, films := r.bind("", "whole"), r.bind("/films", "films")
+	must(t, unix.Mount("", films, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""))
+	r.unmount()
+	r.tend(Routine)
+	r.expect(whole, "sealed")
+	r.expect(films, "sealed")
+
+	var err error
+	r.store, err = Open(r.store.cfg)
+	must(t, err)
+	r.mount()
+	r.expect(whole, "rw")
+	r.expect(films, "ro")
+	_, err = os.Stat(films + "/a")
+	must(t, err)
+
+	must(t, SealBinds(r.store.cfg.Dir, "r"), zfs.Fence(t.Context(), r.dataset))
+	r.expect(whole, "sealed")
+	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "on"}))
+	r.mount() // as a copy
+	r.expect(whole, "ro")
+	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "off"}))
+	r.tend(Routine)
+	r.expect(whole, "rw")
+	r.expect(films, "ro")
+
+	must(t, unix.Unmount(whole, 0))
+	r.expect(whole, "open")
+	r.tend(Routine)
+	r.store.binds.missing[whole] = time.Now().Add(-forgetAfter)
+	r.tend(Routine)
+	r.unmount()
+	r.expect(whole, "open") // a person has removed it
+	must(t, r.engine.Mount(t.Context(), r.dataset), ReturnBinds(r.store.cfg.Dir))
+	r.expect(films, "ro")
+	must(t, unix.Unmount(films, 0))
+	r.expect(films, "open")
+}
+
+func TestBindMountFollowsNoLinkAndHidesNothing(t *testing.T) {
+	r := newBindRig(t)
+	films, reused, used := r.bind("/films", "films"), r.bind("", "reused"), r.out+"/used"
+	must(t, os.MkdirAll(used, 0o755), os.WriteFile(used+"/written", nil, 0o600), os.WriteFile(r.out+"/fstab", []byte(r.home+" "+used+" none bind,ro\n"), 0o600))
+	r.tend(Unbind)
+	must(t, os.Rename(r.home+"/films", r.home+"/moved"), os.Symlink("/etc", r.home+"/films"), unix.Mount("none", reused, "tmpfs", 0, ""))
+	if all := r.tend(Rebind); len(all) != 2 || !strings.Contains(all[0].Error, "symbolic link") || !strings.Contains(all[1].Error, "would hide") {
+		t.Errorf("got %+v", all)
+	}
+	r.expect(films, "sealed")
+	r.expect(reused, "open")
+
+	must(t, os.Remove(r.home+"/films"), os.Rename(r.home+"/moved", r.home+"/films"), os.Remove(used+"/written"))
+	r.tend(Routine)
+	r.expect(films, "rw")
+	r.expect(used, "ro")
+	r.unmount()
+	if all := r.tend(ForgetBinds); len(all) > 0 {
+		t.Errorf("%+v remain", all)
+	}
+	r.expect(films, "open")
+}
+
+// addMember returns a rig for a further replica, which is mounted in the first.
+func (r *bindRig) addMember(name string) *bindRig {
+	m := *r
+	m.replica, m.dataset, m.home = name, r.dataset+"/"+name, r.home+"/"+name
+	must(r.T, r.engine.Create(r.Context(), m.dataset, nil, false), r.engine.Mount(r.Context(), m.dataset))
+	must(r.T, r.store.Claim(r.Context(), Place{Replica: name, Dataset: m.dataset, Path: m.home, Tree: "t", Nested: true}))
+	r.Cleanup(func() { must(r.T, r.store.Release(context.Background(), name)) })
+	return &m
+}
+
+func (r *bindRig) shows(dir string) bool {
+	table, err := mounts.Read()
+	must(r.T, err)
+	m, _ := table.At(dir)
+	return m.Source == r.dataset
+}
+
+func TestBindMountShowsTheSameMembersAgain(t *testing.T) {
+	r := newBindRig(t)
+	must(t, unix.Mount("", r.home, "", unix.MS_SHARED, ""))
+	member := r.addMember("private")
+	plain, all := r.bind("", "plain"), r.out+"/all"
+	must(t, os.Mkdir(all, 0o755), unix.Mount(r.home, all, "", unix.MS_BIND|unix.MS_REC, ""))
+	must(t, unix.MountSetattr(unix.AT_FDCWD, all, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}))
+	r.tend(Routine)
+	member.unmount()
+	r.unmount()
+	must(t, r.engine.Mount(t.Context(), r.dataset), unix.Mount("", r.home, "", unix.MS_SHARED, ""))
+	r.tend(Rebind)
+	member.mount()
+	if r.expect(plain, "rw"); member.shows(plain + "/private") {
+		t.Error("a plain bind mount shows a member")
+	}
+	member.expect(all+"/private", "ro")
+	member.expect(member.home, "rw")
+	member.unmount()
+	r.unmount()
+	r.tend(ForgetBinds)
+}
+
+func TestBindMountInAnotherReplicaWaitsForIt(t *testing.T) {
+	r := newBindRig(t)
+	holder := r.addMember("home")
+	whole := holder.bind("", "whole")
+	inHolder, inBind := holder.home+"/films", whole+"/again"
+	for _, dir := range []string{inHolder, inBind} {
+		must(t, os.Mkdir(dir, 0o755), unix.Mount(r.home+"/films", dir, "", unix.MS_BIND, ""))
+	}
+	r.tend(Routine)
+	holder.unmount()
+	r.unmount()
+	r.mount()
+	holder.mount()
+	r.expect(inHolder, "rw")
+	r.expect(inBind, "rw")
+	must(t, unix.Unmount(inBind, 0))
+	r.expect(inBind, "open") // a seal would be copied
+	holder.unmount()
+	r.unmount()
+	holder.tend(ForgetBinds)
+}
+
+func TestBoundFileTakesNoWritesWhileAway(t *testing.T) {
+	r := newBindRig(t)
+	file := r.out + "/app.conf"
+	must(t, os.WriteFile(file, nil, 0o600), unix.Mount(r.home+"/films/a", file, "", unix.MS_BIND, ""))
+	r.unmount()
+	if os.WriteFile(file, []byte("lost"), 0o600) == nil {
+		t.Error("the write has landed beside the share")
+	}
+	r.mount()
+	must(t, os.WriteFile(file, []byte("kept"), 0o600))
+	if text, _ := os.ReadFile(r.home + "/films/a"); string(text) != "kept" {
+		t.Errorf("the share has %q", text)
+	}
+	r.unmount()
+	r.tend(ForgetBinds)
+	must(t, os.Remove(file))
+}
+
+func TestNewLineOfFstabIsMountedOnACopy(t *testing.T) {
+	r := newBindRig(t)
+	dir := r.out + "/export"
+	must(t, r.engine.Unmount(t.Context(), r.dataset, false), r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "on"}))
+	r.mount()
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,nofail\n"), 0o600))
+	if all := r.tend(Routine); len(all) != 1 || !strings.Contains(all[0].Error, "missing") {
+		t.Errorf("without its directory: %+v", all)
+	}
+	must(t, os.Mkdir(dir, 0o755))
+	r.tend(Routine)
+	r.expect(dir, "ro")
+	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "off"}))
+	r.tend(Routine)
+	r.expect(dir, "rw")
+	r.unmount()
+	r.tend(ForgetBinds)
+}
+
+// At a boot, systemd binds the empty directory, and the mounts of the tree propagate to that.
+func TestPlainBindMountOfABootShowsNoMember(t *testing.T) {
+	r := newBindRig(t)
+	early, late := r.addMember("early"), r.addMember("late")
+	early.unmount()
+	late.unmount()
+	r.unmount()
+	must(t, unix.Mount("", path.Dir(r.home), "", unix.MS_SHARED, ""), os.MkdirAll(r.home, 0o755))
+	dir := r.bind("", "export")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,ro\n"), 0o600))
+	r.tend(Routine)
+	r.expect(dir, "sealed") // although the directory of this pool cannot be made immutable
+	must(t, r.engine.Mount(t.Context(), r.dataset), r.engine.Mount(t.Context(), early.dataset))
+	if !early.shows(dir + "/early") {
+		t.Fatal("the mounts have not propagated")
+	}
+	r.tend(Rebind)
+	late.mount()
+	if r.expect(dir, "ro"); early.shows(dir+"/early") || late.shows(dir+"/late") || !early.shows(early.home) {
+		t.Error("it shows a member, or the member is unmounted")
+	}
+	early.unmount()
+	late.unmount()
+	r.unmount()
+	r.tend(ForgetBinds)
+	must(t, unix.Unmount(dir, 0))
+}
+
+func TestMountOfAServiceAddressIsNobodysBindMount(t *testing.T) {
+	own := mounts.Mount{ID: "2", Parent: "1", Root: "/", Dir: "/tank/media"}
+	offered := mounts.Mount{ID: "3", Parent: "1", Root: "/", Dir: mounts.EndpointRoot + "/a/addresses/r/tmpfs/media"}
+	byHand := mounts.Mount{ID: "4", Parent: "1", Root: "/", Dir: "/export/media"}
+	table := mounts.Table{{ID: "1", Root: "/", Dir: "/"}, own, offered, byHand}
+	if got := (replicaMounts{own: own, others: table[2:]}).madeByHand(table); len(got) != 1 || got[0] != byHand {
+		t.Errorf("recorded: %v", got)
+	}
+}

@@ -1,0 +1,244 @@
+package inplace
+
+import (
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/internal/mounts"
+)
+
+// tending is one call of TendBinds.
+type tending struct {
+	*Store
+	event   BindEvent
+	replica string
+	all     map[string]Bind
+	table   mounts.Table
+	mounted map[string]replicaMounts
+}
+
+func (t *tending) run(fstab []mounts.FstabLine) {
+	maps.DeleteFunc(t.binds.leaving, func(id string, at time.Time) bool {
+		return time.Since(at) > unmountTime || id == t.replica && t.event != Routine
+	})
+	if t.event == Unbind {
+		t.binds.leaving[t.replica] = time.Now()
+	}
+	t.followFstab(fstab)
+	for id, m := range t.mounted {
+		for _, mount := range m.madeByHand(t.table) {
+			t.note(id, m, mount)
+		}
+	}
+	for _, b := range sortedBinds(t.all) {
+		t.tend(b)
+	}
+}
+
+// note records a bind mount that is there. Whether it is recursive is decided once, since the mounts inside it come and go.
+func (t *tending) note(replica string, m replicaMounts, mount mounts.Mount) {
+	b, known := t.all[mount.Dir]
+	options := t.table.BindOptions(mount, m.own)
+	switch {
+	case !known || b.Replica != replica || b.Inside != mount.Root:
+		if len(t.table.Inside(mount)) == 0 && t.hasReplicaBelow(path.Join(m.home, mount.Root)) {
+			options[0] = "bind" // the members are unmounted, so it is unknown whether it showed them
+		}
+		b = Bind{Replica: replica, Dataset: m.dataset, Dir: mount.Dir, Home: m.home, Inside: mount.Root, Options: strings.Join(options, ",")}
+	case !b.InFstab && !b.Lowered && m.writable() && restrictions(b.Options) != restrictions(mount.Options): // a person has remounted it
+		if options[0] = "bind"; b.isRecursive() {
+			options[0] = "rbind"
+		}
+		b.Options = strings.Join(options, ",")
+	}
+	t.all[b.Dir] = b
+}
+
+func (t *tending) hasReplicaBelow(dir string) bool {
+	for _, m := range t.mounted {
+		if m.home != dir && within(m.home, dir) {
+			return true
+		}
+	}
+	return false
+}
+
+// followFstab records the bind mounts that a boot would have made, had their datasets been mounted then.
+func (t *tending) followFstab(fstab []mounts.FstabLine) {
+	listed := map[string]bool{}
+	for _, line := range fstab {
+		id, m := t.replicaAt(line)
+		if id == "" {
+			continue
+		}
+		b, known := t.all[line.Dir]
+		b.Replica, b.Dataset, b.Dir, b.Home, b.Inside = id, m.dataset, line.Dir, m.home, path.Join("/", strings.TrimPrefix(line.Source, m.home))
+		b.InFstab, b.Options, b.Away = true, strings.Join(line.Options, ","), b.Away || !known && !m.has(b.Dir)
+		if listed[b.Dir] = true; known || m.has(b.Dir) || !m.writable() || t.mounts(id) {
+			t.all[b.Dir] = b // otherwise a person has unmounted it, or is about to mount it
+		}
+	}
+	for dir, b := range t.all {
+		if b.InFstab && !listed[dir] {
+			b.InFstab = false
+			if t.all[dir] = b; !t.mounted[b.Replica].has(dir) {
+				t.forget(b)
+			}
+		}
+	}
+}
+
+// replicaAt returns the replica of which a line makes a bind mount, or "".
+func (t *tending) replicaAt(line mounts.FstabLine) (id string, found replicaMounts) {
+	if !line.BindsAtBoot() {
+		return "", found
+	}
+	for other, m := range t.mounted {
+		if m.home != "" && within(line.Source, m.home) && len(m.home) > len(found.home) {
+			id, found = other, m
+		}
+	}
+	if line.Dir == found.home || slices.ContainsFunc(t.table, func(inner mounts.Mount) bool {
+		return within(line.Source, inner.Dir) && len(inner.Dir) > len(found.home) // it is of another file system
+	}) {
+		return "", found
+	}
+	return id, found
+}
+
+// mounts reports whether the event is the mount of a replica.
+func (t *tending) mounts(replica string) bool { return t.event == Rebind && t.replica == replica }
+
+// tend makes the record of one bind mount and the mount agree.
+func (t *tending) tend(b Bind) {
+	m := t.mounted[b.Replica]
+	holder, held := t.holderOf(b.Dir)
+	if holder != "" && b.Away && !b.InReplica {
+		unsealBind(b.Dir) // the dataset around it has become a replica
+	}
+	if b.InReplica = holder != "" || b.InReplica && b.Away; m.home != "" {
+		b.Dataset, b.Home = m.dataset, m.home
+	}
+	switch here := m.has(b.Dir); {
+	case t.event == ForgetBinds && t.replica == b.Replica:
+		if !here && b.Away && m.isMounted() {
+			_ = b.mount(t.table, m.own) // it is tarn's no longer, and has no record for an error
+		}
+		t.forget(b)
+	case t.leaves(b.Replica) || !m.isMounted() || holder != "" && (t.leaves(holder) || !held):
+		t.markAway(b)
+	case here:
+		t.keep(b, m)
+	case b.Away || t.mounts(b.Replica) || t.mounts(holder):
+		t.restore(b, m, b.InReplica && holder == "")
+	case t.binds.missing[b.Dir].IsZero():
+		t.binds.missing[b.Dir] = time.Now()
+	case time.Since(t.binds.missing[b.Dir]) >= forgetAfter:
+		t.forget(b)
+	}
+}
+
+// keep corrects a bind mount that is there.
+func (t *tending) keep(b Bind, m replicaMounts) {
+	due := b.Away || t.mounts(b.Replica)
+	if b.confine(t.table); due && m.isVisibleAt(t.table, b.Dir) {
+		b.dropMembers(t.table, t.all)
+	}
+	t.markBack(b, b.adjust(t.table, m.own, due))
+}
+
+func (t *tending) leaves(replica string) bool {
+	_, leaves := t.binds.leaving[replica]
+	return leaves
+}
+
+// restore mounts a bind mount again. awaitsDir means that its directory is in a replica that is not mounted.
+func (t *tending) restore(b Bind, m replicaMounts, awaitsDir bool) {
+	switch err := b.mount(t.table, m.own); {
+	case errors.Is(err, errDirGone) && awaitsDir:
+		t.markAway(b)
+	case errors.Is(err, errDirReused), errors.Is(err, errDirGone) && !b.InFstab:
+		t.forget(b)
+	case err != nil:
+		if t.markAway(b); errors.Is(err, errHidesFiles) {
+			t.unseal(t.all[b.Dir]) // so that a person can move them
+		}
+		b.Away, b.Error = true, err.Error()
+		t.all[b.Dir] = b
+	default:
+		t.markBack(b, !m.writable())
+		t.reread()
+	}
+}
+
+func (t *tending) markAway(b Bind) {
+	if (!b.Away || b.Error != "") && t.cfg.Unsealed != nil && !b.InReplica {
+		if err := sealExisting(b.Dir); err != nil {
+			t.cfg.Unsealed(b.Dir, err)
+		}
+	}
+	b.closeStandIn(t.table)
+	b.Away, b.Error = true, ""
+	t.all[b.Dir] = b
+	delete(t.binds.missing, b.Dir)
+}
+
+func (t *tending) markBack(b Bind, lowered bool) {
+	t.unseal(b)
+	b.Away, b.Error, b.Seen, b.Lowered = false, "", true, lowered
+	t.all[b.Dir] = b
+	delete(t.binds.missing, b.Dir)
+}
+
+func (t *tending) forget(b Bind) {
+	t.unseal(b)
+	delete(t.all, b.Dir)
+	delete(t.binds.missing, b.Dir)
+}
+
+func (t *tending) unseal(b Bind) {
+	if !b.InReplica && (b.Away || t.mounts(b.Replica)) { // a fence seals, too
+		unsealBind(b.Dir)
+	}
+}
+
+// holderOf returns the replica among whose files a directory lies, at its own mountpoint or in a bind mount. mounted
+// means that those files are there now.
+func (t *tending) holderOf(dir string) (replica string, mounted bool) {
+	innermost := ""
+	holds := func(outer string) bool { return outer != dir && len(outer) > len(innermost) && within(dir, outer) }
+	for id, m := range t.mounted {
+		if holds(m.home) {
+			innermost, replica, mounted = m.home, id, m.isMounted()
+		}
+	}
+	for _, outer := range t.all {
+		if holds(outer.Dir) {
+			innermost, replica, mounted = outer.Dir, outer.Replica, !outer.Away
+		}
+	}
+	return replica, mounted
+}
+
+// unmountHeld unmounts the bind mounts that lie in the event's replica, and would keep that from being unmounted.
+func (t *tending) unmountHeld() {
+	for _, b := range slices.Backward(sortedBinds(t.all)) {
+		if holder, _ := t.holderOf(b.Dir); holder == t.replica && t.mounted[b.Replica].isVisibleAt(t.table, b.Dir) {
+			_ = unix.Unmount(b.Dir, unix.UMOUNT_NOFOLLOW) // the unmount of the dataset reports a failure
+			t.reread()
+		}
+	}
+}
+
+// reread follows a change of the mounts, which may have propagated.
+func (t *tending) reread() {
+	if table, err := mounts.Read(); err == nil { // otherwise the next call does
+		t.table, t.mounted = table, t.mountsOfReplicas(table)
+	}
+}
