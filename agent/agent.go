@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/assignments"
 	"tarn/agent/cloneguard"
 	"tarn/agent/conf"
 	"tarn/agent/foreign"
@@ -15,7 +16,6 @@ import (
 	"tarn/agent/offsite"
 	"tarn/agent/rights"
 	"tarn/agent/ring"
-	"tarn/agent/saved"
 	"tarn/agent/stream"
 	"tarn/agent/treewatch"
 	"tarn/agent/workers"
@@ -48,7 +48,7 @@ type Agent struct {
 	reports *reports   // the latest report of each replica
 
 	offsite *offsiteHost       // delays orders that destroy data; nil unless the host is off-site
-	saved   *saved.Assignments // the work with which the next agent begins
+	saved   *assignments.Saved // the work with which the next agent begins
 	lease   *rights.Holder     // the rights to write, and the dead-man that enforces their end
 
 	exports hostparts.Exporter // serves shares to clients

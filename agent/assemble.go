@@ -3,11 +3,11 @@ package agent
 import (
 	"context"
 
+	"tarn/agent/assignments"
 	"tarn/agent/inquiry"
 	"tarn/agent/offsite"
 	"tarn/agent/rights"
 	"tarn/agent/ring"
-	"tarn/agent/saved"
 	"tarn/agent/stream"
 	"tarn/agent/treewatch"
 	"tarn/agent/workers"
@@ -32,7 +32,7 @@ func (a *Agent) assemble() (err error) {
 		return err
 	}
 	var former []*tarnv1.Assignment
-	a.saved, former = saved.Open(a.cfg, a.workers, a.reports.resend)
+	a.saved, former = assignments.OpenSaved(a.cfg, a.workers, a.reports.resend)
 	if a.lease, err = a.newLease(former); err != nil {
 		return err
 	}

@@ -14,10 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/agent/conf"
 	"tarn/agent/rights"
-	"tarn/agent/saved"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -52,13 +51,13 @@ type follower struct {
 	// These get each change of the assignments.
 	offsite       *offsiteHost // nil unless the host is off-site
 	lease         *rights.Holder
-	expectReports func(assigned.Change)
+	expectReports func(assignments.Change)
 	wantPurges    func([]*tarnv1.PurgeOrder)
 	workers       *workers.Supervisor
-	saved         *saved.Assignments
+	saved         *assignments.Saved
 	countReplicas func(int)
 
-	assigned assigned.Set // the assignments applied so far
+	assigned assignments.Set // the assignments applied so far
 }
 
 // Run polls the assignments of a registered host until ctx ends. Any control-plane node may answer;
@@ -137,11 +136,11 @@ func (f *follower) standDown(ctx context.Context) {
 		all[i] = proto.CloneOf(as)
 		all[i].Suspended = true
 	}
-	f.assigned = assigned.Set{}
-	f.workers.Apply(assigned.Change{After: all, Whole: true})
+	f.assigned = assignments.Set{}
+	f.workers.Apply(assignments.Change{After: all, Whole: true})
 	f.live.rest(loopFollow)
 	if loop.Sleep(ctx, f.times.Duration) == nil {
-		f.workers.Apply(assigned.Change{Whole: true})
+		f.workers.Apply(assignments.Change{Whole: true})
 		f.saved.SaveSoon()
 	}
 }
@@ -154,12 +153,12 @@ func (f *follower) resume(withRights []*tarnv1.Assignment) {
 	}
 	byID := map[string]*tarnv1.Assignment{}
 	for _, as := range slices.Concat(others, withRights) {
-		byID[as.GetReplicaId()] = saved.WithoutDeletions(as)
+		byID[as.GetReplicaId()] = assignments.WithoutDeletions(as)
 	}
 	if all := slices.Collect(maps.Values(byID)); len(all) > 0 {
 		f.log.Warn("the control plane does not answer; this host goes on with its saved work", "replicas", len(all))
 		f.lease.Follow(all)
-		f.workers.Apply(assigned.Change{After: all, Whole: true})
+		f.workers.Apply(assignments.Change{After: all, Whole: true})
 		f.lease.SaveSoon()
 	}
 }
@@ -194,7 +193,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 		f.log.Info("the control plane was restored; registering again")
 		f.registerAgain.Send()
 	}
-	var change assigned.Change
+	var change assignments.Change
 	if !resp.GetUnchanged() {
 		change, err = f.assigned.Take(resp)
 	} else if f.offsite == nil { // on an off-site host time alone changes the orders
@@ -213,7 +212,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 
 // assign applies a change of the assignments. It updates the lease first, so that revoked rights to
 // write end before anything else changes.
-func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
+func (f *follower) assign(c assignments.Change, purges []*tarnv1.PurgeOrder) {
 	f.log.Debug("assignments", "revision", c.Revision, "replicas", f.assigned.Len())
 	f.lease.Assign(c)
 	f.expectReports(c)

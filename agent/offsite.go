@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/agent/offsite"
 	"tarn/agent/workers"
 	"tarn/controlplane/client"
@@ -48,20 +48,20 @@ func newOffsiteHost(cfg Config, peers *peers, replicas workers.View) (*offsiteHo
 }
 
 // admit returns the whole of the assignments and purges that the guard lets through, after any answer of the cluster.
-func (o *offsiteHost) admit(set *assigned.Set, answer *tarnv1.AssignmentsResponse) (assigned.Change, []*tarnv1.PurgeOrder, error) {
+func (o *offsiteHost) admit(set *assignments.Set, answer *tarnv1.AssignmentsResponse) (assignments.Change, []*tarnv1.PurgeOrder, error) {
 	now := time.Now()
 	if (now.Round(0).Sub(o.started) - now.Sub(o.started)).Abs() > clockJump {
-		return assigned.Change{}, nil, errClockJump
+		return assignments.Change{}, nil, errClockJump
 	}
 	if answer.GetUnknownHost() {
 		o.Drop()
-		return assigned.Change{Revision: set.Revision, Whole: true}, nil, nil
+		return assignments.Change{Revision: set.Revision, Whole: true}, nil, nil
 	}
 	if !answer.GetUnchanged() {
 		o.purges = answer.GetPurges()
 	}
 	admitted, purges := o.Admit(now, set.All(), o.purges)
-	return assigned.Change{Revision: set.Revision, After: admitted, Whole: true}, purges, nil
+	return assignments.Change{Revision: set.Revision, After: admitted, Whole: true}, purges, nil
 }
 
 // run keeps the backups and sends the notifications until ctx ends. o may be nil.

@@ -10,12 +10,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/assignments"
 	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
 	"tarn/agent/inquiry"
 	"tarn/agent/pools"
 	"tarn/agent/ring"
-	"tarn/agent/saved"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/internal/protostrings"
@@ -44,7 +44,7 @@ type reporter struct {
 	closedPorts func() []string
 	ways        *foreign.Watch
 	offsite     *offsiteHost // nil unless the host is off-site
-	saved       *saved.Assignments
+	saved       *assignments.Saved
 	leader      leadersReports
 	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
 	mends bool

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/agent/retention"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -95,7 +95,7 @@ func (r *reports) historyOf(id string) *history {
 }
 
 // expect updates the set of replicas that a full report must cover.
-func (r *reports) expect(change assigned.Change) {
+func (r *reports) expect(change assignments.Change) {
 	r.mu.Lock()
 	r.revision = change.Revision
 	if change.Whole {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/agent/retention"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -51,7 +51,7 @@ func TestSampleTellsWhatHappenedToAReplica(t *testing.T) {
 	if s := r.samples()[0]; s.ConsecutiveFailures != 0 || s.Active || math.IsNaN(s.LastSuccess) || !math.IsNaN(s.Lag) {
 		t.Errorf("sample after a success %+v", s)
 	}
-	r.expect(assigned.Change{Whole: true, Revision: 1})
+	r.expect(assignments.Change{Whole: true, Revision: 1})
 	r.forget("r")
 	if len(r.samples()) != 0 {
 		t.Error("a forgotten replica has a sample")
@@ -65,7 +65,7 @@ func TestFullMeansEveryAssignedReplica(t *testing.T) {
 	if r.compose(true).GetFull() {
 		t.Error("full before any assignments")
 	}
-	r.expect(assigned.Change{Whole: true, Revision: 5, After: []*tarnv1.Assignment{{ReplicaId: "a"}, {ReplicaId: "b"}}})
+	r.expect(assignments.Change{Whole: true, Revision: 5, After: []*tarnv1.Assignment{{ReplicaId: "a"}, {ReplicaId: "b"}}})
 	r.publish(&tarnv1.ReplicaReport{ReplicaId: "a"})
 	if req := r.compose(true); req.GetFull() || len(req.GetReplicas()) != 1 || req.GetAssignmentsRevision() != 5 {
 		t.Errorf("report with one of two replicas %v", req)
@@ -90,7 +90,7 @@ func TestFullMeansEveryAssignedReplica(t *testing.T) {
 // Lag moves without anything being published: a full report asks for it anew, and has none if the worker cannot say.
 func TestFullReportTellsTheLagOfNow(t *testing.T) {
 	r := reportsOf(workersOf{"a": {ReplicaId: "a", Lag: durationpb.New(7 * time.Second)}})
-	r.expect(assigned.Change{Whole: true, Revision: 5, After: []*tarnv1.Assignment{{ReplicaId: "a"}, {ReplicaId: "b"}}})
+	r.expect(assignments.Change{Whole: true, Revision: 5, After: []*tarnv1.Assignment{{ReplicaId: "a"}, {ReplicaId: "b"}}})
 	r.publish(&tarnv1.ReplicaReport{ReplicaId: "a", Lag: durationpb.New(time.Second)})
 	r.publish(&tarnv1.ReplicaReport{ReplicaId: "b", Lag: durationpb.New(time.Second)})
 	sent := r.compose(true)

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/agent/cadence"
 	"tarn/agent/datasethome"
 	"tarn/agent/inplace"
@@ -66,7 +66,7 @@ func newSlowTree(t *testing.T, n int, each time.Duration, broken string, edits .
 	}
 	s.replicas = workers.NewSupervisor(set, s, func() {}, func() {})
 	s.replicas.Begin(t.Context())
-	s.replicas.Apply(assigned.Change{After: s.all})
+	s.replicas.Apply(assignments.Change{After: s.all})
 	return s
 }
 
@@ -184,7 +184,7 @@ func TestTreeStopsBeforeItsOneSnapshotCall(t *testing.T) {
 		for _, as := range s.all {
 			as = proto.CloneOf(as)
 			as.Role, as.OpId = tarnv1.Role_ROLE_FENCED, "op"
-			s.replicas.Apply(assigned.Change{After: []*tarnv1.Assignment{as}})
+			s.replicas.Apply(assignments.Change{After: []*tarnv1.Assignment{as}})
 		}
 		s.expect(t, 10*time.Second, "unmount 3, unmount 2, unmount 1, unmount 0, 4 snapshots")
 		for _, as := range s.all {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/controlplane/assignment"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -24,7 +24,7 @@ func TestChangesMakeTheWholeSet(t *testing.T) {
 		machine, command := raftfsm.Chaos(t)
 		views := []*raftfsm.View{machine.View()}
 		host := rapid.SampledFrom([]string{"h1", "h2"}).Draw(t, "host")
-		var have assigned.Set
+		var have assignments.Set
 		told := map[string]*tarnv1.Assignment{} // by replica, as the changes say
 		var late []*tarnv1.AssignmentsResponse
 		take := func(answer *tarnv1.AssignmentsResponse) bool {
@@ -74,7 +74,7 @@ func TestChangesMakeTheWholeSet(t *testing.T) {
 	}
 }
 
-func follow(told map[string]*tarnv1.Assignment, change assigned.Change) {
+func follow(told map[string]*tarnv1.Assignment, change assignments.Change) {
 	if change.Whole {
 		clear(told)
 	}
@@ -87,7 +87,7 @@ func follow(told map[string]*tarnv1.Assignment, change assigned.Change) {
 }
 
 // same compares what a host has with all that a state assigns to it.
-func same(t *rapid.T, v *raftfsm.View, host string, have assigned.Set, told map[string]*tarnv1.Assignment) {
+func same(t *rapid.T, v *raftfsm.View, host string, have assignments.Set, told map[string]*tarnv1.Assignment) {
 	want, revision := assignment.ForHost(v, host)
 	got := slices.SortedFunc(maps.Values(told), func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	if have.Revision != revision || len(got) != len(want) || have.Len() != len(want) {

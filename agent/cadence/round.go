@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
@@ -175,7 +174,7 @@ func (c *Cadence) recordChangeTimes(listed []*entry, there *inventory.View, begu
 func (c *Cadence) present(entries []*entry, there *inventory.View) (found []*entry) {
 	for _, e := range entries {
 		if there.Replica(e.Replica, e.Dataset) == nil {
-			c.recordVersions(e, catalog.Now(), nil)
+			c.recordVersions(e, inventory.Now(), nil)
 		} else {
 			found = append(found, e)
 		}
@@ -185,7 +184,7 @@ func (c *Cadence) present(entries []*entry, there *inventory.View) (found []*ent
 
 // list lists the versions of the entries, and updates their catalogs and heads.
 func (c *Cadence) list(ctx context.Context, entries []*entry) error {
-	if asked := catalog.Now(); len(entries) < fewEntries || c.cheaperSingly(entries) {
+	if asked := inventory.Now(); len(entries) < fewEntries || c.cheaperSingly(entries) {
 		for _, e := range entries {
 			v, err := c.cfg.Engine.Versions(ctx, e.Dataset)
 			if err != nil && !errors.Is(err, zfs.ErrNotExist) {
@@ -205,7 +204,7 @@ func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 	return nil
 }
 
-func (c *Cadence) recordVersions(e *entry, asked catalog.Moment, versions zfs.History) {
+func (c *Cadence) recordVersions(e *entry, asked inventory.Moment, versions zfs.History) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !e.Catalog.Put(asked, versions) {

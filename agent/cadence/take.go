@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/zfs"
@@ -134,7 +134,7 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 	for i, p := range batch {
 		names[i] = p.fullName()
 	}
-	asked := catalog.Now()
+	asked := inventory.Now()
 	found, err := c.cfg.Engine.Named(ctx, append(names, formerHeads(batch)...)...)
 	if err != nil {
 		markUnchecked(batch)
@@ -156,7 +156,7 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 }
 
 // addHead records a new snapshot in the entry's catalog and as its head.
-func (c *Cadence) addHead(e *entry, asked catalog.Moment, v zfs.Version) {
+func (c *Cadence) addHead(e *entry, asked inventory.Moment, v zfs.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e.Catalog.Add(asked, v) {

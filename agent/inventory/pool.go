@@ -16,7 +16,6 @@ import (
 	"sync"
 	"time"
 
-	"tarn/agent/catalog"
 	"tarn/zfs"
 )
 
@@ -91,7 +90,7 @@ func (p *Pool) Only(ctx context.Context, names ...string) (_ *View, err error) {
 
 // Versions are the snapshots and bookmarks of datasets, by name.
 type Versions struct {
-	Asked catalog.Moment
+	Asked Moment
 	Of    map[string][]zfs.Version
 }
 

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"tarn/agent/catalog"
 	"tarn/zfs"
 )
 
@@ -24,7 +23,7 @@ type shared[T any] struct {
 
 // dated is a listing with all changes from before a moment.
 type dated[T any] struct {
-	asked catalog.Moment
+	asked Moment
 	value T
 }
 
@@ -32,7 +31,7 @@ type dated[T any] struct {
 // too, because each attempt on hung storage takes long.
 func (s *shared[T]) get(ctx context.Context, p *Pool, maxAge time.Duration, names []string, list func(context.Context, []string) (T, error)) (none dated[T], _ error) {
 	p.ask(names)
-	called, since := catalog.Now(), time.Now().Add(-maxAge)
+	called, since := Now(), time.Now().Add(-maxAge)
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
@@ -46,7 +45,7 @@ func (s *shared[T]) get(ctx context.Context, p *Pool, maxAge time.Duration, name
 	if ctx.Err() != nil { // it was cancelled while it waited, as when many replicas are removed
 		return none, ctx.Err()
 	}
-	asked, begun, roots, revision := catalog.Now(), time.Now(), p.roots(), zfs.Revision(0)
+	asked, begun, roots, revision := Now(), time.Now(), p.roots(), zfs.Revision(0)
 	if !s.always {
 		revision = p.lister.Revision(p.Name())
 	}

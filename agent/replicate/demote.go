@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"tarn/agent/catalog"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -26,7 +26,7 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	if err := w.cfg.Team.snapshot(ctx, w, name); err != nil {
 		return err
 	}
-	asked := catalog.Now()
+	asked := inventory.Now()
 	found, err := w.cfg.Engine.Named(ctx, name)
 	if err != nil || found[0].GUID == 0 || !w.catalog.Add(asked, found[0]) {
 		return fmt.Errorf("read final snapshot back: %w", cmp.Or(err, zfs.ErrNotExist))

@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
@@ -142,7 +141,7 @@ func (w *Worker) remounted(mounted bool, begun time.Time) bool {
 
 // applyListing stores a listing in the catalog, and reports whether the newest snapshot differs from the
 // one in the worker's facts although no pull is running.
-func (w *Worker) applyListing(asked catalog.Moment, versions zfs.History) bool {
+func (w *Worker) applyListing(asked inventory.Moment, versions zfs.History) bool {
 	w.catalog.Put(asked, versions)
 	return !w.s.pulling && w.catalog.Versions().Newest().GUID != w.s.f.versions.Newest().GUID
 }

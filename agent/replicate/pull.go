@@ -8,7 +8,6 @@ import (
 	"path"
 	"time"
 
-	"tarn/agent/catalog"
 	"tarn/agent/datasethome"
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
@@ -212,7 +211,7 @@ func (w *Worker) currentVersions(ctx context.Context, target string, known []zfs
 func (w *Worker) verify(ctx context.Context, target string, r pullResult, known []zfs.Version, received, sent error) pullResult {
 	begun := time.Now()
 	defer func() { w.phase("verify", begun) }()
-	r.asked = catalog.Now()
+	r.asked = inventory.Now()
 	if len(known) > 0 && received == nil && sent == nil {
 		found, err := w.cfg.Engine.Named(ctx, target+"@"+r.step.ToName)
 		if err == nil && found[0].GUID == r.step.To {

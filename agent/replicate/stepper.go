@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"tarn/agent/cadence"
-	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -169,7 +168,7 @@ func (st Stepper) Grant(peerHostID string) (stream.Grant, error) { return st.w.G
 func (st Stepper) Pulled(step stream.Step, versions []zfs.Version, err error) zfs.GUID {
 	r := pullResult{step: step, versions: versions, err: err}
 	if versions != nil {
-		r.asked = catalog.Now()
+		r.asked = inventory.Now()
 	}
 	st.w.pull = &running{cancel: func() {}}
 	st.w.handlePull(r)

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
@@ -31,7 +30,7 @@ type Worker struct {
 	jobs chan func(run context.Context)
 
 	pruner  *retention.Pruner
-	catalog catalog.Catalog
+	catalog inventory.Catalog
 	tree    atomic.Pointer[surveyed]
 	// onlyMembersIn is the epoch in which a former owner's tree had no dataset that is left out of the group.
 	// surveyedIn is the epoch in which that was last examined.
@@ -100,7 +99,7 @@ type pullResult struct {
 	// After a receive: got is the snapshot that arrived, or versions are all of the target.
 	got      zfs.Version
 	versions []zfs.Version
-	asked    catalog.Moment // when got or versions was listed
+	asked    inventory.Moment // when got or versions was listed
 	err      error
 	staging  bool
 	// properties holds the share's properties, if they were requested from the replica named by

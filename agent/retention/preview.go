@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -29,7 +28,7 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, q *tarnv1.Re
 	p.mu.Lock()
 	last := p.last
 	p.mu.Unlock()
-	versions, err := new(catalog.Catalog).Read(ctx, p.cfg.Engine, p.cfg.Dataset) // bypass the shared catalog: the worker may be replacing the dataset
+	versions, err := new(inventory.Catalog).Read(ctx, p.cfg.Engine, p.cfg.Dataset) // bypass the shared catalog: the worker may be replacing the dataset
 	if err != nil {
 		return nil, err
 	}

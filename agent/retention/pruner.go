@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"tarn/agent/catalog"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -63,7 +62,7 @@ type Config struct {
 	Dataset string // the replica's
 	// Catalog caches the dataset's versions and may be shared with other code. If it is nil, the
 	// Pruner uses a private one.
-	Catalog *catalog.Catalog
+	Catalog *inventory.Catalog
 	// Inventory is that of the dataset's pool. If it is nil, retention does not know of clones and relies on the
 	// storage refusing to destroy their origins.
 	Inventory *inventory.Pool
@@ -151,7 +150,7 @@ type Outcome struct {
 
 // New returns the pruner of one replica. It starts nothing.
 func New(cfg Config) *Pruner {
-	cfg.Catalog = cmp.Or(cfg.Catalog, new(catalog.Catalog))
+	cfg.Catalog = cmp.Or(cfg.Catalog, new(inventory.Catalog))
 	if cfg.Recent <= 0 {
 		cfg.Recent = defaultRecent
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -43,7 +43,7 @@ func (w *Supervisor) Wait() {
 
 // Apply starts, updates and stops workers so that exactly the assigned ones run. It does not wait for
 // them, since a worker may take minutes to stop. It must receive every change, in order.
-func (w *Supervisor) Apply(change assigned.Change) {
+func (w *Supervisor) Apply(change assignments.Change) {
 	if change.Whole {
 		change.Before = w.Assignments()
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"tarn/agent/assigned"
+	"tarn/agent/assignments"
 	"tarn/agent/conf"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -50,7 +50,7 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 			},
 		}
 		w := NewSupervisor(NewSet(conf.Config{Logger: slog.New(slog.DiscardHandler)}), f, func() {}, func() {})
-		apply := func(assignments ...*tarnv1.Assignment) { w.Apply(assigned.Change{Whole: true, After: assignments}) }
+		apply := func(all ...*tarnv1.Assignment) { w.Apply(assignments.Change{Whole: true, After: all}) }
 		w.Begin(t.Context())
 		apply(&tarnv1.Assignment{ReplicaId: "one", Pool: "slow"})
 		synctest.Wait()

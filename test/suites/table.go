@@ -20,7 +20,7 @@ const (
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.
 	sequential = "./raftfsm ./controlplane/reconcile"
 	// The daemon of a storage host, and those of its parts that have tests of their own.
-	daemon           = "./agent ./agent/workers ./agent/cloneguard ./agent/ring ./agent/inquiry ./agent/saved ./agent/rights"
+	daemon           = "./agent ./agent/workers ./agent/cloneguard ./agent/ring ./agent/inquiry ./agent/assignments ./agent/rights"
 	concurrentOfGate = daemon + " ./agent/deadman ./agent/lease ./agent/stream ./agent/mirror ./controlplane/consensus"
 	// These packages have property tests, or generators of their own.
 	seeded = sequential + " ./agent/deadman ./agent/export ./agent/lease ./agent/offsite ./agent/replicate ./agent/retention ./agent/stream " +

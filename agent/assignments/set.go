@@ -1,6 +1,4 @@
-// Package assigned maintains a host's set of assignments from the full sets and the deltas that the
-// control plane sends. It may import proto/tarn/v1.
-package assigned
+package assignments
 
 import (
 	"fmt"

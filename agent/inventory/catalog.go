@@ -1,9 +1,4 @@
-// Package catalog caches the list of a replica's snapshots and bookmarks. The worker, the cadence and
-// retention all store their listings in it and read from it.
-//
-// They query the storage concurrently, so results arrive in any order. The result of the query that
-// began last wins.
-package catalog
+package inventory
 
 import (
 	"context"
@@ -30,8 +25,13 @@ type Lister interface {
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
 }
 
-// Catalog caches the snapshots and bookmarks of one dataset. The zero value is empty. Safe for
-// concurrent use.
+// Catalog caches the list of a replica's snapshots and bookmarks. The worker, the cadence and
+// retention all store their listings in it and read from it.
+//
+// They query the storage concurrently, so results arrive in any order. The result of the query that
+// began last wins.
+//
+// The zero value is empty. Safe for concurrent use.
 type Catalog struct {
 	// Replica, if set, makes the catalog ignore the snapshots of other replicas. It must not change.
 	Replica string

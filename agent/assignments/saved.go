@@ -1,4 +1,4 @@
-package saved
+package assignments
 
 import (
 	"cmp"
@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/conf"
-	"tarn/agent/workers"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -30,20 +29,26 @@ const (
 	saveEvery = 500 * time.Millisecond
 )
 
-// Assignments keeps assignmentsFile.
-type Assignments struct {
+// View reads the current assignments.
+type View interface {
+	Assignments() []*tarnv1.Assignment
+	Assignment(replicaID string) *tarnv1.Assignment
+}
+
+// Saved keeps assignmentsFile.
+type Saved struct {
 	cfg       conf.Config
-	replicas  workers.View
+	replicas  View
 	confirmed func(replicaID string)
 	changed   loop.Signal
 	sum       [sha256.Size]byte // of the file
 	rules     Rules
 }
 
-// Open also returns the assignments that the previous agent has saved. confirmed is called with
+// OpenSaved also returns the assignments that the previous agent has saved. confirmed is called with
 // each replica whose report no longer waits for the file.
-func Open(cfg conf.Config, replicas workers.View, confirmed func(replicaID string)) (*Assignments, []*tarnv1.Assignment) {
-	s := &Assignments{
+func OpenSaved(cfg conf.Config, replicas View, confirmed func(replicaID string)) (*Saved, []*tarnv1.Assignment) {
+	s := &Saved{
 		cfg:       cfg,
 		replicas:  replicas,
 		confirmed: confirmed,
@@ -56,14 +61,14 @@ func Open(cfg conf.Config, replicas workers.View, confirmed func(replicaID strin
 }
 
 // SaveSoon makes Run write the file.
-func (s *Assignments) SaveSoon() { s.changed.Send() }
+func (s *Saved) SaveSoon() { s.changed.Send() }
 
 // HoldBack keeps a denial from being reported as applied while the file still admits the client.
-func (s *Assignments) HoldBack(reports []*tarnv1.ReplicaReport) {
+func (s *Saved) HoldBack(reports []*tarnv1.ReplicaReport) {
 	s.rules.HoldBack(reports, s.replicas.Assignment)
 }
 
-func (s *Assignments) file() string {
+func (s *Saved) file() string {
 	return filepath.Join(s.cfg.DataDir, assignmentsFile)
 }
 
@@ -90,7 +95,7 @@ func WithoutDeletions(as *tarnv1.Assignment) *tarnv1.Assignment {
 
 // Run saves the assignments after each change until ctx ends. It spends at most a twentieth of the time on that, unless a
 // report waits for it.
-func (s *Assignments) Run(ctx context.Context) error {
+func (s *Saved) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -116,7 +121,7 @@ func (s *Assignments) Run(ctx context.Context) error {
 
 // save removes the file if it cannot replace it: its retention policies and access rules may be outdated. It returns the
 // replicas whose reports no longer wait.
-func (s *Assignments) save() (released []string) {
+func (s *Saved) save() (released []string) {
 	all := s.rules.Add(func() []*tarnv1.Assignment { return resumable(s.replicas.Assignments()) })
 	slices.SortFunc(all, func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	wire, err := proto.MarshalOptions{Deterministic: true}.Marshal(&tarnv1.AssignmentsResponse{Assignments: all})
@@ -146,7 +151,7 @@ func ByReplica(all []*tarnv1.Assignment) map[string]*tarnv1.Assignment {
 
 // Load returns the saved assignments, or none if the file is missing or damaged. The exports of copies are withheld:
 // their clients may have been denied while no agent ran.
-func (s *Assignments) Load() []*tarnv1.Assignment {
+func (s *Saved) Load() []*tarnv1.Assignment {
 	text, err := os.ReadFile(s.file())
 	saved := &tarnv1.AssignmentsResponse{}
 	switch {
