@@ -74,7 +74,10 @@ type Agent struct {
 // New applies the defaults to cfg, validates it, opens the storage and builds all components. It
 // starts no goroutine and makes no network call. The Agent then holds the storage's lock, which Run
 // releases; call Close instead if Run is never called.
-func New(cfg Config) (*Agent, error) {
+func New(cfg Config) (*Agent, error) { return NewOn(cfg, nil) }
+
+// NewOn is New with an open storage engine, in place of the one that cfg names.
+func NewOn(cfg Config, engine hostparts.Storage) (*Agent, error) {
 	cfg = cfg.Defaults()
 	if problems := cfg.Validate(); len(problems) > 0 {
 		return nil, fmt.Errorf("configuration: %w", errors.Join(problems...))
@@ -87,7 +90,7 @@ func New(cfg Config) (*Agent, error) {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	a := &Agent{wake: newSignals()}
-	if err := a.build(cfg); err != nil {
+	if err := a.build(cfg, engine); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
 	return a, nil
@@ -95,7 +98,7 @@ func New(cfg Config) (*Agent, error) {
 
 // build loads the host's identity and saved state from disk, opens the storage, and creates the
 // clients for the control plane and for other agents.
-func (a *Agent) build(cfg Config) error {
+func (a *Agent) build(cfg Config, engine hostparts.Storage) error {
 	a.registry = metrics.NewRegistry(metrics.Build{Version: cfg.Version, Revision: cfg.Revision})
 	a.counters = metrics.NewAgent(a.registry)
 	material, err := loadIdentity(cfg)
@@ -117,7 +120,7 @@ func (a *Agent) build(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if a.storage, err = openStorage(cfg, a.counters); err != nil {
+	if a.storage, err = openStorage(cfg, engine, a.counters); err != nil {
 		return err
 	}
 	if a.control, err = newControlLink(cfg, material, revoked, a.counters.ControlRequests); err != nil {

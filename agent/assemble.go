@@ -2,8 +2,12 @@ package agent
 
 import (
 	"context"
+	"time"
 
 	"tarn/agent/assignments"
+	"tarn/agent/conf"
+	"tarn/agent/export"
+	"tarn/agent/hostparts"
 	"tarn/agent/inquiry"
 	"tarn/agent/offsite"
 	"tarn/agent/rights"
@@ -19,7 +23,7 @@ import (
 // assemble is the diagram of the daemon. Each part uses only parts above it; signals and poolLost lead downwards.
 func (a *Agent) assemble() (err error) {
 	// The replicas of this host, and their state.
-	a.workers = workers.NewSet(a.cfg)
+	a.workers = workers.NewSet(a.cfg.Layout())
 	a.nfs = newNFSServer(a.cfg, a.workers, a.wake.report)
 	a.reports = newReports(a.nfs.report, a.wake.report)
 	if a.places, err = openPlaces(a.cfg, a.storage.Storage, a.workers); err != nil {
@@ -32,7 +36,7 @@ func (a *Agent) assemble() (err error) {
 		return err
 	}
 	var former []*tarnv1.Assignment
-	a.saved, former = assignments.OpenSaved(a.cfg, a.workers, a.reports.resend)
+	a.saved, former = assignments.OpenSaved(a.cfg.DataDir, a.workers, a.reports.resend, a.cfg.Logger)
 	if a.lease, err = a.newLease(former); err != nil {
 		return err
 	}
@@ -71,7 +75,7 @@ func (a *Agent) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	a.supervisor = workers.NewSupervisor(a.workers, f, a.wake.assigned, a.wake.sweep.Send)
+	a.supervisor = workers.NewSupervisor(a.workers, f, a.wake.assigned, a.wake.sweep.Send, a.cfg.Logger)
 
 	// The control plane: assignments come in, and reports go out.
 	if a.renewer, err = a.peers.newRenewer(a.cfg, a.lease.NoteEndedRenewal); err != nil {
@@ -123,7 +127,12 @@ func (a *Agent) poolLost(name string) bool { return a.pools.lost(name) }
 
 func (a *Agent) newLease(former []*tarnv1.Assignment) (*rights.Holder, error) {
 	return rights.Open(rights.Config{
-		Host:       a.cfg,
+		Host: rights.Settings{
+			Layout: a.cfg.Layout(), DataDir: a.cfg.DataDir, Machine: a.cfg.Machine, Clock: a.cfg.Clock,
+			Lease: a.cfg.Lease, Logger: a.cfg.Logger, Fence: a.cfg.Fence, Helper: a.cfg.Helper,
+			DeadmanCommand: a.cfg.DeadmanCommand, ConnectDeadman: a.cfg.ConnectDeadman,
+			Interfaces: a.cfg.Interfaces, ExportHost: a.cfg.ExportHost, ExportListen: a.cfg.Export.Listen,
+		},
 		HostID:     a.control.host,
 		SessionID:  a.control.session,
 		Renewer:    a.control,
@@ -160,13 +169,19 @@ func (a *Agent) newPools() (*hostPools, error) {
 }
 
 func (a *Agent) newSurveys() *treewatch.Trees {
+	var exports *export.KernelConfig
+	if hostparts.HasPaths(a.cfg) && a.cfg.Export.Server == conf.ExportKernel {
+		exports = new(hostparts.KernelConfig(a.cfg.Export))
+	}
 	return treewatch.New(treewatch.Config{
-		Host:     a.cfg,
-		Storage:  a.storage.Storage,
-		Replicas: a.workers,
-		Places:   a.places,
-		PoolOf:   a.pools.inventoryOf,
-		Wake:     a.wake.survey,
+		Layout:        a.cfg.Layout(),
+		KernelExports: exports,
+		Logger:        a.cfg.Logger,
+		Storage:       a.storage.Storage,
+		Replicas:      a.workers,
+		Places:        a.places,
+		PoolOf:        a.pools.inventoryOf,
+		Wake:          a.wake.survey,
 	})
 }
 
@@ -189,15 +204,20 @@ func (a *Agent) newStreams() (*streams, error) {
 
 func (a *Agent) newRing() (*ring.Member, error) {
 	return ring.New(ring.Config{
-		Host:         a.cfg,
-		HostID:       a.control.host,
-		Cluster:      a.peers.cluster(),
-		Revoked:      a.peers.Check,
-		Learn:        a.control.learn,
-		Capabilities: func(ctx context.Context) map[string]string { return a.storage.features(ctx, a.cfg) },
-		Report:       a.wake.report.Send,
-		Registry:     a.registry,
-		Counters:     a.counters,
+		Gossip:        a.cfg.Gossip,
+		Zone:          a.cfg.AvailabilityZone,
+		StreamAddress: a.cfg.Advertise,
+		Pools:         len(a.cfg.Pools),
+		Locate:        func(ctx context.Context) string { return ringHost(ctx, a.cfg) },
+		Logger:        a.cfg.Logger,
+		HostID:        a.control.host,
+		Cluster:       a.peers.cluster(),
+		Revoked:       a.peers.Check,
+		Learn:         a.control.learn,
+		Capabilities:  func(ctx context.Context) map[string]string { return a.storage.features(ctx, a.cfg) },
+		Report:        a.wake.report.Send,
+		Registry:      a.registry,
+		Counters:      a.counters,
 	})
 }
 
@@ -289,7 +309,14 @@ func (a *Agent) newReporter() *reporter {
 
 func (a *Agent) newExaminer() *inquiry.Examiner {
 	return &inquiry.Examiner{
-		Host:              a.cfg,
+		Layout:            a.cfg.Layout(),
+		Export:            a.cfg.Export,
+		Helper:            a.cfg.Helper,
+		OffsiteDir:        a.cfg.OffsiteDir(),
+		Hold:              time.Duration(a.cfg.Offsite.Hold),
+		HasPaths:          hostparts.HasPaths(a.cfg),
+		OpenBy:            hostparts.NewUsers(a.cfg).Local,
+		Targets:           hostparts.OpenTargets(a.cfg),
 		Storage:           a.storage,
 		Replicas:          a.workers,
 		Places:            a.places,

@@ -21,7 +21,7 @@ func newClosers(c poolsConfig, p *hostPools) (all closers) {
 	if !mountable {
 		return nil
 	}
-	for _, pool := range c.host.PoolNames() {
+	for _, pool := range c.host.Layout().PoolNames() {
 		all = append(all, &pools.Closer{
 			Storage:  storage,
 			Pool:     p.inventories[pool],

@@ -35,7 +35,7 @@ func (a *Agent) stayingAtDeparture() map[string]bool {
 	}
 	replicas := map[string]string{} // by share
 	for _, as := range a.workers.Assignments() {
-		if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && a.cfg.Place(as) != "" {
+		if as.GetRole() == tarnv1.Role_ROLE_ACTIVE && a.cfg.Layout().Place(as) != "" {
 			replicas[as.GetShareId()] = as.GetReplicaId()
 		}
 	}

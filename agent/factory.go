@@ -74,7 +74,9 @@ func newWorkerFactory(c factoryConfig) (f *workerFactory, err error) {
 		f.common.CheckClone = host.CheckClone
 	}
 	if c.cfg.Export.Server == conf.ExportKernel {
-		f.common.OnlyForeignExport = func(mountpoint string) bool { return export.OnlyForeign(hostparts.KernelConfig(c.cfg), mountpoint) }
+		f.common.OnlyForeignExport = func(mountpoint string) bool {
+			return export.OnlyForeign(hostparts.KernelConfig(c.cfg.Export), mountpoint)
+		}
 	}
 	if c.cfg.Storage != conf.StorageDir { // storage "dir" cannot encrypt
 		f.common.Keys, err = keys.Open(c.cfg.Encryption.KeyDir)
@@ -130,7 +132,7 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 	c.Can = able.StreamFlags()
 	c.Lacks = replicate.LacksOf(*able)
 	c.Lacks.MountProperties = f.cfg.Storage == conf.StorageDir
-	c.Place = f.cfg.Place(as)
+	c.Place = f.cfg.Layout().Place(as)
 	c.Lease = ownLease{f.lease, c.ReplicaID}
 	c.Exports = leasedExports{f.exports, f.slots, &f.order, f.replicas, f.lease.End, f.clients, c.ShareID, c.ReplicaID}
 	if f.offsite != nil {

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"tarn/agent/conf"
 	"tarn/agent/datasethome"
 	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
@@ -21,18 +20,18 @@ func newWays(cfg Config, root foreign.Tender, replicas foreign.Replicas) (*forei
 		return nil, nil
 	}
 	binds := foreign.NewBinds(root, cfg.Logger)
-	return &foreign.Watch{Kernel: hostparts.KernelConfig(cfg), Replicas: replicas, Binds: binds}, binds
+	return &foreign.Watch{Kernel: hostparts.KernelConfig(cfg.Export), Replicas: replicas, Binds: binds}, binds
 }
 
 // openPlaces returns the record of places: the helper's, or the agent's own.
-func openPlaces(cfg Config, storage conf.Storage, replicas workers.View) (rootRecord, error) {
+func openPlaces(cfg Config, storage hostparts.Storage, replicas workers.View) (rootRecord, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}
 	settings := hostparts.PlaceConfig(cfg, storage)
 	settings.Taken = func() (dirs []string) {
 		for _, as := range replicas.Assignments() {
-			if cfg.Place(as) == "" {
+			if cfg.Layout().Place(as) == "" {
 				dirs = append(dirs, replicas.Report(as.GetReplicaId()).GetMountpoint())
 			}
 		}

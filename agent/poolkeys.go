@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/internal/extraspec"
 	"tarn/zfs"
 )
@@ -22,7 +22,7 @@ type poolKey struct {
 }
 
 // look reads the base of a pool.
-func (k *poolKeys) look(ctx context.Context, storage conf.Storage, able zfs.Capabilities, pool, base string) error {
+func (k *poolKeys) look(ctx context.Context, storage hostparts.Storage, able zfs.Capabilities, pool, base string) error {
 	if able.Engine != "openzfs" { // no other has encrypted pools
 		return nil
 	}

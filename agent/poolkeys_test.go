@@ -4,12 +4,12 @@ import (
 	"context"
 	"testing"
 
-	"tarn/agent/conf"
+	"tarn/agent/hostparts"
 	"tarn/internal/extraspec"
 	"tarn/zfs"
 )
 
-type encryptedPool struct{ conf.Storage }
+type encryptedPool struct{ hostparts.Storage }
 
 func (encryptedPool) Dataset(_ context.Context, name string) (zfs.Dataset, error) {
 	return zfs.Dataset{Name: name, Encrypted: true, EncryptionRoot: "tank"}, nil

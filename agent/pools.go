@@ -78,14 +78,14 @@ func newHostPools(c poolsConfig) (*hostPools, error) {
 	p.orphans = newOrphans(c, p.inventories)
 	p.Watch = &pools.Watch{
 		Inventory: c.storage,
-		Names:     c.host.PoolNames(),
+		Names:     c.host.Layout().PoolNames(),
 		Base:      c.host.Base,
 		Every:     c.host.ReportInterval,
 		Prepare:   (&preparer{c.host, c.storage, p.orphans, &p.keys}).prepare,
 		Changed:   p.changed,
 		Log:       c.host.Logger,
 	}
-	for _, pool := range c.host.PoolNames() {
+	for _, pool := range c.host.Layout().PoolNames() {
 		if err := p.add(c.host, c.storage, c.places, pool); err != nil {
 			return nil, err
 		}
@@ -163,7 +163,7 @@ func (p *hostPools) damageOf(dataset string) error {
 
 // add sets up the inventory of one pool, and the tasks that read it.
 func (p *hostPools) add(cfg Config, storage *hostStorage, places datasethome.Places, pool string) (err error) {
-	seen := inventory.New(storage.Storage, cfg.Root(pool))
+	seen := inventory.New(storage.Storage, cfg.Layout().Root(pool))
 	p.inventories[pool] = seen
 	p.damages[pool] = &pools.Damages{
 		Storage: storage,
@@ -261,7 +261,7 @@ func (p *preparer) prepare(ctx context.Context, pool string) error {
 	if err != nil {
 		return fmt.Errorf("ask storage for its capabilities: %w", err)
 	}
-	root := p.cfg.Root(pool)
+	root := p.cfg.Layout().Root(pool)
 	err = p.storage.Create(ctx, root, p.properties(pool), true)
 	if errors.Is(err, zfs.ErrExists) {
 		err = p.setMissingProperties(ctx, root, p.properties(pool))
@@ -309,7 +309,7 @@ func (p *preparer) properties(pool string) map[string]string {
 		props[name] = "off"
 	}
 	props[zfs.PropReadOnly], props[zfs.PropSystemdIgnore] = "on", "on"
-	if c, _ := p.cfg.Pool(pool); c.Mountpoint != "" {
+	if c, _ := p.cfg.Layout().Pool(pool); c.Mountpoint != "" {
 		props[zfs.PropMountpoint] = filepath.Clean(c.Mountpoint)
 	}
 	return props

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"tarn/agent/conf"
 	"tarn/agent/divergent"
+	"tarn/agent/hostparts"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
 	"tarn/internal/loop"
@@ -18,7 +18,7 @@ import (
 // purger destroys divergent copies.
 type purger struct {
 	cfg     Config
-	storage conf.Storage
+	storage hostparts.Storage
 	orphans *pools.Orphans
 	worker  func(replicaID string) *replicate.Worker
 }
@@ -27,10 +27,10 @@ type purger struct {
 // configured here, because the copy may still exist on that pool.
 func (p *purger) purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	pool, _, _ := strings.Cut(o.GetDataset(), "/")
-	if _, here := p.cfg.Pool(pool); !here {
+	if _, here := p.cfg.Layout().Pool(pool); !here {
 		return fmt.Errorf("purge %s: this host has no pool %q", o.GetDataset(), pool)
 	}
-	if err := divergent.New(p.storage, p.cfg.Root(pool)).Purge(ctx, o); err != nil {
+	if err := divergent.New(p.storage, p.cfg.Layout().Root(pool)).Purge(ctx, o); err != nil {
 		return err
 	}
 	p.awaitUnlisted(ctx, o)

@@ -15,6 +15,7 @@ import (
 
 	"tarn/agent/assignments"
 	"tarn/agent/cadence"
+	"tarn/agent/conf"
 	"tarn/agent/datasethome"
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
@@ -48,7 +49,7 @@ type slowTree struct {
 }
 
 func newSlowTree(t *testing.T, n int, each time.Duration, broken string, edits ...func(*slowTree)) *slowTree {
-	set := workers.NewSet(Config{Base: "tarn", Logger: slog.New(slog.DiscardHandler)})
+	set := workers.NewSet(conf.Layout{Base: "tarn"})
 	s := &slowTree{t: t, Host: memzfs.New(1, "tank"), order: &exportOrder{replicas: set}, each: each, broken: broken}
 	for i := range n {
 		id, name := strconv.Itoa(i), "tank"+strings.Repeat("/d", i+1)
@@ -64,7 +65,7 @@ func newSlowTree(t *testing.T, n int, each time.Duration, broken string, edits .
 	for _, edit := range edits {
 		edit(s)
 	}
-	s.replicas = workers.NewSupervisor(set, s, func() {}, func() {})
+	s.replicas = workers.NewSupervisor(set, s, func() {}, func() {}, slog.New(slog.DiscardHandler))
 	s.replicas.Begin(t.Context())
 	s.replicas.Apply(assignments.Change{After: s.all})
 	return s

@@ -19,7 +19,7 @@ type containers struct {
 // unbound names those of a replica, and of the members below it.
 func (c containers) unbound(ctx context.Context, replicaID string) ([]string, error) {
 	top := c.replicas.Assignment(replicaID)
-	if _, own := c.cfg.Engine.(hostparts.UserLister); own || top == nil {
+	if c.cfg.ListUsers != nil || top == nil {
 		return nil, nil
 	}
 	return hostparts.OpenTargets(c.cfg).Unbound(ctx, cmp.Or(top.GetGroupReplicaId(), replicaID), c.mountpointsFrom(top))

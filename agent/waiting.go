@@ -56,7 +56,7 @@ func servesAgain(cfg Config, as *tarnv1.Assignment, e export.Export) bool {
 	case tarnv1.Role_ROLE_ACTIVE, tarnv1.Role_ROLE_SECONDARY:
 		return same && hasClients(as.GetExports())
 	case tarnv1.Role_ROLE_FENCED:
-		return same || cfg.Dataset(as) == e.Source
+		return same || cfg.Layout().Dataset(as) == e.Source
 	}
 	return false
 }

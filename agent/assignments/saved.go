@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,7 +14,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/conf"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -37,7 +37,8 @@ type View interface {
 
 // Saved keeps assignmentsFile.
 type Saved struct {
-	cfg       conf.Config
+	dataDir   string
+	log       *slog.Logger
 	replicas  View
 	confirmed func(replicaID string)
 	changed   loop.Signal
@@ -45,11 +46,12 @@ type Saved struct {
 	rules     Rules
 }
 
-// OpenSaved also returns the assignments that the previous agent has saved. confirmed is called with
+// OpenSaved returns the keeper of the file, and the assignments that the previous agent has saved. confirmed is called with
 // each replica whose report no longer waits for the file.
-func OpenSaved(cfg conf.Config, replicas View, confirmed func(replicaID string)) (*Saved, []*tarnv1.Assignment) {
+func OpenSaved(dataDir string, replicas View, confirmed func(replicaID string), log *slog.Logger) (*Saved, []*tarnv1.Assignment) {
 	s := &Saved{
-		cfg:       cfg,
+		dataDir:   dataDir,
+		log:       log,
 		replicas:  replicas,
 		confirmed: confirmed,
 		changed:   loop.NewSignal(),
@@ -69,7 +71,7 @@ func (s *Saved) HoldBack(reports []*tarnv1.ReplicaReport) {
 }
 
 func (s *Saved) file() string {
-	return filepath.Join(s.cfg.DataDir, assignmentsFile)
+	return filepath.Join(s.dataDir, assignmentsFile)
 }
 
 // resumable returns the part of assignments that may be obeyed without the leader: it creates, deletes, reverts and
@@ -132,7 +134,7 @@ func (s *Saved) save() (released []string) {
 	if s.sum = sum; err != nil {
 		clear(s.sum[:])
 		stays := os.RemoveAll(s.file())
-		s.cfg.Logger.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
+		s.log.Warn("the assignments are not saved for the next agent", "err", errors.Join(err, stays))
 		if all = nil; stays != nil {
 			return nil
 		}
@@ -164,7 +166,7 @@ func (s *Saved) Load() []*tarnv1.Assignment {
 		err = proto.Unmarshal(text[sha256.Size:], saved)
 	}
 	if err != nil {
-		s.cfg.Logger.Warn("the saved assignments are damaged, and are ignored: copies and backups wait for the control plane",
+		s.log.Warn("the saved assignments are damaged, and are ignored: copies and backups wait for the control plane",
 			"file", s.file(), "err", err)
 		return nil
 	}

@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/conf"
 	"tarn/agent/workers/workerstest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -24,7 +23,7 @@ func TestSavedAssignmentsExportNoCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Saved{cfg: conf.Config{DataDir: t.TempDir()}}
+	s := &Saved{dataDir: t.TempDir()}
 	sum := sha256.Sum256(wire)
 	if err := os.WriteFile(s.file(), append(sum[:], wire...), 0o600); err != nil {
 		t.Fatal(err)
@@ -38,7 +37,7 @@ func TestSavedAssignmentsExportNoCopy(t *testing.T) {
 func TestSavedAssignmentsDeleteNothing(t *testing.T) {
 	var log bytes.Buffer
 	replicas := workerstest.Fixed{}
-	s := &Saved{replicas: replicas, cfg: conf.Config{DataDir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))}}
+	s := &Saved{replicas: replicas, dataDir: t.TempDir(), log: slog.New(slog.NewTextHandler(&log, nil))}
 	for id, as := range map[string]*tarnv1.Assignment{
 		"copy":      {Role: tarnv1.Role_ROLE_SECONDARY, Established: true, RemovedSnapshots: []*tarnv1.WantedSnapshot{{}}},
 		"deleted":   {Role: tarnv1.Role_ROLE_DELETING, Established: true},

@@ -5,13 +5,10 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"path"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"tarn/agent/deadman/wire"
-	"tarn/agent/endpoint"
 	"tarn/internal/config"
 	"tarn/internal/dial"
 	"tarn/internal/machine"
@@ -87,8 +84,8 @@ type Config struct {
 	Clock func() time.Duration `toml:"-"`
 	// Dial opens the connections to nodes and to other hosts.
 	Dial dial.Func `toml:"-"`
-	// Engine is used instead of opening the engine that Storage names. Run closes it.
-	Engine Storage `toml:"-"`
+	// ListUsers lists the processes that use a mountpoint, for an engine whose file systems the kernel does not know.
+	ListUsers func(ctx context.Context, mountpoint string) ([]string, error) `toml:"-"`
 	// ConnectDeadman is used instead of DeadmanCommand: see lease.DeadmanConfig.Connect.
 	ConnectDeadman func() (wire.Process, net.Conn) `toml:"-"`
 	// ViewSocket is used instead of opening the socket of the local view. Run closes it.
@@ -100,7 +97,7 @@ type Config struct {
 }
 
 // Interface is a network interface on which the host may have service addresses.
-type Interface = endpoint.Interface
+type Interface = config.Interface
 
 // PoolConfig is one pool of the host.
 type PoolConfig struct {
@@ -269,40 +266,4 @@ func (c Config) Defaults() Config {
 	}
 	c.Pools = pools
 	return c
-}
-
-// Pool returns the configuration of the named pool; ok is false if the host has no such pool.
-func (c Config) Pool(name string) (p PoolConfig, ok bool) {
-	for _, p := range c.Pools {
-		if p.Name == name {
-			return p, true
-		}
-	}
-	return PoolConfig{}, false
-}
-
-// Root returns the name of the parent dataset of all replicas in a pool.
-func (c Config) Root(pool string) string { return path.Join(pool, c.Base) }
-
-// Dataset returns the name of an assigned replica's dataset.
-func (c Config) Dataset(as *tarnv1.Assignment) string { return cmp.Or(c.Place(as), c.BelowBase(as)) }
-
-// BelowBase returns the name that an assigned replica's dataset has unless it is in place.
-func (c Config) BelowBase(as *tarnv1.Assignment) string {
-	return path.Join(c.Root(as.GetPool()), as.GetReplicaId())
-}
-
-// Place returns the name of an assigned replica's dataset if that is in place, and otherwise "".
-func (c Config) Place(as *tarnv1.Assignment) string {
-	if strings.HasPrefix(as.GetDataset(), c.Root(as.GetPool())+"/") {
-		return ""
-	}
-	return as.GetDataset()
-}
-
-func (c Config) PoolNames() (names []string) {
-	for _, p := range c.Pools {
-		names = append(names, p.Name)
-	}
-	return names
 }

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"tarn/controlplane/gossip"
 	"tarn/internal/config"
 	"tarn/zfs"
 )
@@ -29,8 +28,8 @@ func (c Config) Validate() []error {
 	v.Check(c.DataDir != "", "data_dir is required")
 	checkNamePart(v, "name", c.Name)
 	checkNamePart(v, "backend", c.Backend)
-	v.Check(c.AvailabilityZone != "" && len(c.AvailabilityZone) <= gossip.MaxZone,
-		"availability_zone is %q, 1 to %d bytes are needed", c.AvailabilityZone, gossip.MaxZone)
+	v.Check(c.AvailabilityZone != "" && len(c.AvailabilityZone) <= config.MaxZone,
+		"availability_zone is %q, 1 to %d bytes are needed", c.AvailabilityZone, config.MaxZone)
 	v.Check(c.Storage == StorageDir || c.Storage == StorageZFS, "storage: this build has no engine %q: use zfs, or dir for a playground", c.Storage)
 	v.Listens("listen", c.Listen)
 	if c.Offsite.Enabled {
@@ -72,7 +71,7 @@ func (c Config) validatePools(v *config.Problems) {
 		v.Check(p.ReservedPercentage >= 0 && p.ReservedPercentage < 100, "%sreserved_percentage is %d, 0 to 99 are allowed", key, p.ReservedPercentage)
 		v.Check(p.MaxOverSubscriptionRatio >= 1 && p.MaxOverSubscriptionRatio <= 1000,
 			"%smax_over_subscription_ratio is %g, 1 to 1000 are allowed", key, p.MaxOverSubscriptionRatio)
-		v.Check(len(p.AvailabilityZone) <= gossip.MaxZone, "%savailability_zone has %d bytes, up to %d are allowed", key, len(p.AvailabilityZone), gossip.MaxZone)
+		v.Check(len(p.AvailabilityZone) <= config.MaxZone, "%savailability_zone has %d bytes, up to %d are allowed", key, len(p.AvailabilityZone), config.MaxZone)
 		for capability := range p.Capabilities {
 			v.Check(!strings.HasPrefix(strings.ToLower(capability), "tarn:"), "%scapabilities: %q is for the agent to say", key, capability)
 		}

@@ -24,6 +24,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/netns"
+	"tarn/internal/config"
 	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -43,18 +44,6 @@ type suspender interface {
 	Dismiss(ctx context.Context, fsid string) error
 }
 
-// Interface is a network interface on which the host may make endpoints: [[interface]] in
-// agent.toml.
-type Interface struct {
-	Name string `toml:"name"`
-	// Tags are the names by which address pools and subnets select the interface.
-	Tags []string `toml:"tags"`
-	// Prefixes limit the addresses that may be used outside of VLANs. Default: no limit.
-	Prefixes []netip.Prefix `toml:"prefixes"`
-	// ShareNetworks allows share servers, on any VLAN.
-	ShareNetworks bool `toml:"share_networks"`
-}
-
 // Place holds the directory, namespace, address and lock grace period for an endpoint's NFS server.
 type Place struct {
 	Dir       string
@@ -72,7 +61,7 @@ type Config struct {
 	Dir string
 	// Records is a directory that outlasts a boot, for the exports and clients of the endpoints. Optional.
 	Records    string
-	Interfaces []Interface
+	Interfaces []config.Interface
 	// Open makes the server of an endpoint.
 	Open func(Place) (Server, error)
 	// FenceServers lets the address of a share server expire with the last lease of its shares.

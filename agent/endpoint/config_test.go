@@ -4,12 +4,13 @@ import (
 	"net/netip"
 	"testing"
 
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // The helper takes endpoints from an agent that it does not trust.
 func TestOnlyWhatIsConfiguredIsAttached(t *testing.T) {
-	c := Config{Dir: "/run/x", Interfaces: []Interface{{Name: "eth0", Tags: []string{"front"}, Prefixes: []netip.Prefix{netip.MustParsePrefix("10.0.5.0/24")}}}}
+	c := Config{Dir: "/run/x", Interfaces: []config.Interface{{Name: "eth0", Tags: []string{"front"}, Prefixes: []netip.Prefix{netip.MustParsePrefix("10.0.5.0/24")}}}}
 	for name, spoil := range map[string]func(*tarnv1.Exports){
 		"":                func(*tarnv1.Exports) {},
 		"a path as id":    func(w *tarnv1.Exports) { w.Service.Id = "../../etc" },

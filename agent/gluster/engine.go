@@ -19,6 +19,7 @@ import (
 
 	"tarn/agent/endpoint"
 	"tarn/agent/mirror"
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -34,7 +35,7 @@ type Config struct {
 	// AnyPort admits clients from source ports of 1024 and above.
 	AnyPort bool
 	// Interfaces may carry service addresses.
-	Interfaces []endpoint.Interface
+	Interfaces []config.Interface
 	// Clock returns the current time on the clock that lease ends refer to.
 	Clock  func() time.Duration
 	Dial   mirror.Dialer

@@ -22,8 +22,8 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"tarn/agent/endpoint"
 	"tarn/agent/mirror"
+	"tarn/internal/config"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -146,7 +146,7 @@ func (h *host) start() {
 	}
 	engine, err := New(Config{
 		DataDir: h.data, ExportHost: h.ip.String(), Listen: h.ip, FirstPort: first, LastPort: first + 9, AnyPort: true, Clock: clock, Dial: h.dial,
-		Interfaces: []endpoint.Interface{{Name: "lan", Tags: []string{"lan"}}},
+		Interfaces: []config.Interface{{Name: "lan", Tags: []string{"lan"}}},
 		Logger:     slog.New(slog.NewTextHandler(h.c.t.Output(), nil)).With("host", h.ip),
 	})
 	h.c.must(err)

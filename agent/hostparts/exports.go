@@ -101,9 +101,9 @@ func openServer(cfg conf.Config, serving func(string, bool) bool, log *slog.Logg
 func TableOf(dir, server string) string { return filepath.Join(dir, "exports-"+server+".json") }
 
 // CheckExports returns an error if the kernel's NFS server could not serve the replicas of some pool.
-func CheckExports(cfg conf.Config) error {
-	for _, p := range cfg.Pools {
-		dir := cmp.Or(p.Mountpoint, "/"+cfg.Root(p.Name))
+func CheckExports(layout conf.Layout) error {
+	for _, p := range layout.Pools {
+		dir := cmp.Or(p.Mountpoint, "/"+layout.Root(p.Name))
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
 			return fmt.Errorf("NFSv4 clients cannot pass through %s: chmod 755 %[1]s", dir)
 		}
@@ -115,15 +115,14 @@ func CheckExports(cfg conf.Config) error {
 }
 
 // KernelConfig says where the kernel's NFS server has its exports, whichever server tarn uses.
-func KernelConfig(cfg conf.Config) export.KernelConfig {
-	if cfg.Export.Server != conf.ExportKernel {
+func KernelConfig(settings conf.ExportConfig) export.KernelConfig {
+	if settings.Server != conf.ExportKernel {
 		return export.KernelConfig{}
 	}
-	return export.KernelConfig{Dir: cfg.Export.ExportsDir}
+	return export.KernelConfig{Dir: settings.ExportsDir}
 }
 
 // HasPaths reports whether the host's datasets are in the kernel's table of mounts.
 func HasPaths(cfg conf.Config) bool {
-	_, simulated := cfg.Engine.(UserLister)
-	return cfg.Storage == conf.StorageZFS && !simulated
+	return cfg.Storage == conf.StorageZFS && cfg.ListUsers == nil
 }

@@ -18,10 +18,10 @@ import (
 )
 
 // PlaceConfig returns the configuration of the record of places. storage must run as root.
-func PlaceConfig(cfg conf.Config, storage conf.Storage) inplace.Config {
+func PlaceConfig(cfg conf.Config, storage Storage) inplace.Config {
 	unprivileged, bases := cfg.Helper.Socket != "", map[string]string{}
 	for _, pool := range cfg.Pools {
-		bases[cfg.Root(pool.Name)] = filepath.Clean(cmp.Or(pool.Mountpoint, "/"+cfg.Root(pool.Name)))
+		bases[cfg.Layout().Root(pool.Name)] = filepath.Clean(cmp.Or(pool.Mountpoint, "/"+cfg.Layout().Root(pool.Name)))
 	}
 	return inplace.Config{
 		Dir: cfg.RootDir(), Engine: storage, Bases: bases, NoPaths: cfg.Storage == conf.StorageDir,
@@ -36,7 +36,7 @@ func PlaceConfig(cfg conf.Config, storage conf.Storage) inplace.Config {
 // OpenRecordOfPlaces opens root's record, and first gives it the new names of renamed pools.
 func OpenRecordOfPlaces(cfg conf.Config, settings inplace.Config) (*inplace.Store, error) {
 	for _, p := range cfg.Pools {
-		if _, reused := cfg.Pool(p.FormerName); p.FormerName != "" && !reused {
+		if _, reused := cfg.Layout().Pool(p.FormerName); p.FormerName != "" && !reused {
 			if err := inplace.RenamePool(settings.Dir, p.FormerName, p.Name); err != nil {
 				return nil, err
 			}
@@ -60,11 +60,11 @@ func Recall(ctx context.Context, cfg conf.Config, pools []conf.PoolConfig) error
 		errs = append(errs, UnlessMissing(err))
 		for _, d := range list {
 			name, assignments := datasethome.Assignments(d)
-			if id, kind := inventory.HeldBy(d, cfg.Root(pool.Name)), inventory.KindOf(d); id != "" && kind != "" {
+			if id, kind := inventory.HeldBy(d, cfg.Layout().Root(pool.Name)), inventory.KindOf(d); id != "" && kind != "" {
 				errs = append(errs, places.Recall(inplace.Record{Place: inplace.Place{Replica: id, Dataset: d.Name, Tree: inventory.TreeOf(d), Kind: kind}, GUID: d.GUID, Volume: d.Volume}))
 			} else if id != "" {
 				errs = append(errs, places.Recall(inplace.Record{Place: inplace.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
-			} else if name != "" && path.Dir(d.Name) == cfg.Root(pool.Name) {
+			} else if name != "" && path.Dir(d.Name) == cfg.Layout().Root(pool.Name) {
 				errs = append(errs, places.PutRenamed(name, inplace.Record{Renaming: inplace.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))
 			}
 		}

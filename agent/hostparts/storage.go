@@ -1,26 +1,44 @@
 package hostparts
 
 import (
+	"io"
 	"path/filepath"
 
+	"tarn/agent/cadence"
 	"tarn/agent/conf"
 	"tarn/agent/inventory"
+	"tarn/agent/pools"
 	"tarn/agent/privsep"
+	"tarn/agent/replicate"
+	"tarn/agent/retention"
+	"tarn/agent/stream"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
 )
 
+// Storage is the host's storage engine, with the methods that replication, streams and registration
+// need.
+type Storage interface {
+	replicate.Engine
+	cadence.Engine
+	stream.Engine
+	retention.Reclaimer
+	pools.Inventory
+	pools.Surveyor
+	io.Closer
+}
+
 // OpenZFS creates the ZFS engine without accessing ZFS, so that the agent can start even if ZFS or a
 // pool is unavailable.
-func OpenZFS(cfg conf.Config, meter zfs.Meter) (conf.Storage, error) {
-	settings := zfs.Config{Pools: cfg.PoolNames(), UserProperties: inventory.UserProperties(), ReceivePatience: cfg.Stream.ReceiveTimeout, Meter: meter, Logger: cfg.Logger}
+func OpenZFS(cfg conf.Config, meter zfs.Meter) (Storage, error) {
+	settings := zfs.Config{Pools: cfg.Layout().PoolNames(), UserProperties: inventory.UserProperties(), ReceivePatience: cfg.Stream.ReceiveTimeout, Meter: meter, Logger: cfg.Logger}
 	if cfg.Helper.Socket != "" {
 		settings.Launcher = privsep.Client{Socket: cfg.Helper.Socket}
 	}
 	return zfs.New(settings)
 }
 
-func OpenDir(cfg conf.Config, meter zfs.Meter) (conf.Storage, error) {
+func OpenDir(cfg conf.Config, meter zfs.Meter) (Storage, error) {
 	var pools []dirzfs.Pool
 	for _, p := range cfg.Pools {
 		pools = append(pools, dirzfs.Pool{Name: p.Name, Dir: filepath.Clean(p.Path), Capacity: int64(p.Capacity)})
@@ -29,7 +47,7 @@ func OpenDir(cfg conf.Config, meter zfs.Meter) (conf.Storage, error) {
 }
 
 // RootStorage opens the ZFS engine without the helper.
-func RootStorage(cfg conf.Config) (conf.Storage, error) {
+func RootStorage(cfg conf.Config) (Storage, error) {
 	cfg.Helper.Socket = ""
 	return OpenZFS(cfg, nil)
 }

@@ -20,20 +20,15 @@ type Users struct {
 	processes *zfs.Users
 }
 
-// NewUsers asks through the helper, if cfg has one.
+// NewUsers returns a Users that asks the helper, if the host has one, and otherwise reads /proc itself.
 func NewUsers(cfg conf.Config) Users { return Users{cfg: cfg, processes: zfs.NewUsers()} }
-
-// UserLister is an engine whose filesystems the kernel does not know, so that it lists their users itself.
-type UserLister interface {
-	Users(ctx context.Context, mountpoint string) ([]string, error)
-}
 
 // Of lists the processes and NFS clients that would keep a share busy even after it is unexported. It
 // omits servers that close their files on unexport. If the agent itself exports through the kernel's
 // server, it lists that server's clients only once the export is withdrawn.
 func (u Users) Of(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error) {
 	list, err := u.Local(ctx, mountpoint)
-	if _, own := u.cfg.Engine.(UserLister); own || u.cfg.Export.Server == conf.ExportKernel && !withdrawn {
+	if u.cfg.ListUsers != nil || u.cfg.Export.Server == conf.ExportKernel && !withdrawn {
 		return list, err
 	}
 	clients, unread := u.kernelClients(ctx, mountpoint)
@@ -59,8 +54,8 @@ func (u Users) kernelClients(ctx context.Context, mountpoint string) ([]string, 
 }
 
 func (u Users) openOn(ctx context.Context, mountpoint string) ([]string, error) {
-	if engine, ok := u.cfg.Engine.(UserLister); ok {
-		return engine.Users(ctx, mountpoint)
+	if u.cfg.ListUsers != nil {
+		return u.cfg.ListUsers(ctx, mountpoint)
 	}
 	if u.cfg.Helper.Socket == "" {
 		return u.processes.Of(ctx, mountpoint)

@@ -3,7 +3,6 @@ package inquiry
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -18,8 +17,8 @@ const maxCopiesAnswer = 3 << 20
 
 // listCopies returns the datasets with states of shares on one pool or on all, except for the active replicas.
 func (e *Examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (out *tarnv1.CopiesAnswer, err error) {
-	local := offsite.Local{Dir: e.Host.OffsiteDir(), Engine: e.Storage}
-	for _, p := range e.Host.Pools {
+	local := offsite.Local{Dir: e.OffsiteDir, Engine: e.Storage}
+	for _, p := range e.Layout.Pools {
 		if q.GetPool() == "" || q.GetPool() == p.Name {
 			local.Roots = append(local.Roots, p.Name)
 		}
@@ -33,7 +32,7 @@ func (e *Examiner) listCopies(ctx context.Context, q *tarnv1.CopiesQuestion) (ou
 		if inventory.KindOf(c.Dataset) == inplace.Source {
 			continue
 		}
-		m := c.Message(q, time.Duration(e.Host.Offsite.Hold))
+		m := c.Message(q, e.Hold)
 		if c.Divergent || e.Replicas.Assignment(m.GetReplicaId()).GetRole() != tarnv1.Role_ROLE_ACTIVE {
 			out.Copies = append(out.Copies, m)
 		}

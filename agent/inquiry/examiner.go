@@ -28,8 +28,19 @@ import (
 
 // Examiner answers the leader's inquiries from this host's storage and workers. It is read-only.
 type Examiner struct {
-	Host     conf.Config
-	Storage  conf.Storage
+	Layout conf.Layout
+	Export conf.ExportConfig
+	Helper conf.HelperConfig
+	// OffsiteDir and Hold are those of an off-site host.
+	OffsiteDir string
+	Hold       time.Duration
+	// HasPaths means that the datasets are in the kernel's table of mounts.
+	HasPaths bool
+	// OpenBy lists the processes with open files on a mountpoint.
+	OpenBy  func(ctx context.Context, mountpoint string) ([]string, error)
+	Targets hostparts.Targets
+
+	Storage  hostparts.Storage
 	Replicas Replicas
 	Places   datasethome.Places
 	PoolOf   func(dataset string) *inventory.Pool
@@ -169,7 +180,7 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		return e.foreseeCopy(ctx, q)
 	}
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
-	if _, ok := e.Host.Pool(pool); !ok {
+	if _, ok := e.Layout.Pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, workers.ErrNotHere)
 	}
 	if q.GetOffsite() {
@@ -184,8 +195,8 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if at := found.GetPath(); err == nil && found.GetObstacle() != "" && !q.GetSecondary() && inplace.IsSystemPath(at) && !inplace.Allowable(at) {
 		found.FitsBackup = true
 	}
-	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.Host.Storage == conf.StorageZFS {
-		err = adoption.ForeseeEncryption(ctx, e.Storage, e.Host.Root(pool), q, found)
+	if err == nil && q.GetSecondary() && !q.GetEncrypted() && e.Layout.Storage == conf.StorageZFS {
+		err = adoption.ForeseeEncryption(ctx, e.Storage, e.Layout.Root(pool), q, found)
 	}
 	if err == nil && found.GetObstacle() == "" && (!q.GetCreate() || found.GetContainer()) {
 		err = e.addContents(ctx, q, found)
@@ -193,7 +204,7 @@ func (e *Examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err == nil && found.GetObstacle() == "" && !q.GetSecondary() {
 		err = e.addReservations(ctx, q, found)
 	}
-	if err == nil && found.GetObstacle() == "" && !q.GetBackup() && hostparts.HasPaths(e.Host) {
+	if err == nil && found.GetObstacle() == "" && !q.GetBackup() && e.HasPaths {
 		err = e.addWays(ctx, q, found)
 	}
 	return found, err
@@ -217,10 +228,10 @@ func (e *Examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	found, err := adoption.Host{
 		Engine:       e.Storage,
 		Places:       e.Places,
-		Base:         e.Host.Root(pool),
+		Base:         e.Layout.Root(pool),
 		Assigned:     e.Replicas.DatasetOf,
-		Unprivileged: e.Host.Helper.Socket != "",
-		NoPaths:      e.Host.Storage == conf.StorageDir,
+		Unprivileged: e.Helper.Socket != "",
+		NoPaths:      e.Layout.Storage == conf.StorageDir,
 	}.Foresee(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
@@ -235,7 +246,7 @@ func (e *Examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	}
 	stays := found.GetInPlace() && !q.GetSecondary() && (found.GetMountpoint() != "" || q.GetBackup())
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
-		found.OpenBy, _ = hostparts.NewUsers(e.Host).Local(ctx, at) // best effort: the adoption itself checks again
+		found.OpenBy, _ = e.OpenBy(ctx, at) // best effort: the adoption itself checks again
 	}
 	if q.GetTree() != nil {
 		found.OpenBy = zfs.WithoutDatasets(found.GetOpenBy())
@@ -246,10 +257,10 @@ func (e *Examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 
 // checkAdoptable returns the reason why the helper or the NFS server would refuse the dataset, or nil.
 func (e *Examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
-	if e.Host.Helper.Socket != "" && path.Dir(dataset) != e.Host.Root(pool) && !found.GetInPlace() {
-		if !e.Host.Helper.Adopt {
+	if e.Helper.Socket != "" && path.Dir(dataset) != e.Layout.Root(pool) && !found.GetInPlace() {
+		if !e.Helper.Adopt {
 			return fmt.Errorf("the helper may not touch datasets outside of %s: "+
-				"write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.Host.Root(pool))
+				"write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.Layout.Root(pool))
 		}
 		var taken []string
 		for _, as := range e.Replicas.Assignments() {
@@ -259,17 +270,17 @@ func (e *Examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 			return err
 		}
 	}
-	if e.Host.Export.Server != conf.ExportKernel {
+	if e.Export.Server != conf.ExportKernel {
 		return nil
 	}
-	return hostparts.CheckExports(e.Host)
+	return hostparts.CheckExports(e.Layout)
 }
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
 // q.CopyOf, and previews its adoption as a secondary. The finding is empty if no dataset matches.
 func (e *Examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	holders := map[uint64]string{}
-	for _, p := range e.Host.Pools {
+	for _, p := range e.Layout.Pools {
 		if cmp.Or(q.GetCopyPool(), p.Name) != p.Name {
 			continue
 		}
@@ -279,7 +290,7 @@ func (e *Examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 		}
 		for name, versions := range all {
 			for _, v := range versions {
-				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.Host.Root(p.Name)+"/") {
+				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.Layout.Root(p.Name)+"/") {
 					holders[uint64(v.GUID)] = max(holders[uint64(v.GUID)], name)
 				}
 			}
@@ -318,8 +329,8 @@ func (e *Examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 // reading it.
 func (e *Examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
 	var problems []error
-	for _, p := range e.Host.Pools {
-		detail, err := divergent.New(e.Storage, e.Host.Root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
+	for _, p := range e.Layout.Pools {
+		detail, err := divergent.New(e.Storage, e.Layout.Root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
 		if err == nil {
 			detail.Reading = e.readInstructions(detail)
 			return detail, nil
@@ -338,8 +349,8 @@ func (e *Examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion
 func (e *Examiner) readInstructions(d *tarnv1.DivergentDetail) []string {
 	dataset := d.GetCopy().GetDataset()
 	pool, _, _ := strings.Cut(dataset, "/")
-	if e.Host.Storage == conf.StorageDir {
-		here, _ := e.Host.Pool(pool)
+	if e.Layout.Storage == conf.StorageDir {
+		here, _ := e.Layout.Pool(pool)
 		return []string{
 			"its newest state are the files in " + filepath.Join(filepath.Clean(here.Path), "heads", zfs.GUID(d.GetCopy().GetGuid()).String()) + ": read there, change nothing",
 			"earlier snapshots of a directory pool can be read through a clone only, which takes a ZFS pool",

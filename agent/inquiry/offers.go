@@ -14,11 +14,11 @@ import (
 // listOffers returns the offered datasets on one pool, or on all that are imported.
 func (e *Examiner) listOffers(ctx context.Context, q *tarnv1.OffersQuestion) (*tarnv1.OffersAnswer, error) {
 	out := &tarnv1.OffersAnswer{}
-	for _, p := range e.Host.Pools {
+	for _, p := range e.Layout.Pools {
 		if q.GetPool() != "" && q.GetPool() != p.Name {
 			continue
 		}
-		offered, unlisted := adoption.ListOffers(ctx, e.Storage, e.Host.Root(p.Name))
+		offered, unlisted := adoption.ListOffers(ctx, e.Storage, e.Layout.Root(p.Name))
 		offers, err := adoption.DescribeOffers(ctx, e.PoolOf(p.Name), offered)
 		if err = cmp.Or(zfs.Ignore(unlisted, zfs.ErrPoolUnavailable), err); err != nil {
 			return nil, err

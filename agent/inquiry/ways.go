@@ -21,7 +21,7 @@ import (
 
 // addWays adds the ways to the datasets of an adoption that has no other obstacle.
 func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found *tarnv1.ManageFinding) error {
-	server, err := foreign.Read(hostparts.KernelConfig(e.Host))
+	server, err := foreign.Read(hostparts.KernelConfig(e.Export))
 	if err != nil {
 		return err
 	}
@@ -39,11 +39,11 @@ func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found 
 			found.Grant.Unsupported = "" // it may be the mountpoint of a member, which this host does not know yet
 		}
 	}
-	w.KernelServer, w.AnyPort = e.Host.Export.Server == conf.ExportKernel, e.Host.Export.AnyPort
+	w.KernelServer, w.AnyPort = e.Export.Server == conf.ExportKernel, e.Export.AnyPort
 	if !q.GetSecondary() {
 		w.Members, w.Waiting, w.ProxmoxDisks = c.Members, c.Waiting, proxmoxDisks(c.Members)
 		foreign.AddPrefixes(ctx, w.GetExports(), net.DefaultResolver.LookupNetIP)
-		w.Containers, _ = hostparts.OpenTargets(e.Host).Unbound(ctx, "", mountpointsOf(datasets)) // a promotion looks again
+		w.Containers, _ = e.Targets.Unbound(ctx, "", mountpointsOf(datasets)) // a promotion looks again
 	}
 	foreign.FitReport(w)
 	// Unrelated datasets may lie below the container of a copy.

@@ -36,7 +36,7 @@ func TestAnswersToAnEndedCertificate(t *testing.T) {
 		"the host is removed":       {answers: []error{silence, refusal(connect.CodePermissionDenied, true)}, turnedAway: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := &Holder{cfg: conf.Config{}.Defaults(), pledger: &pledger{}, saved: &savedRights{}}
+			l := &Holder{cfg: Settings{Lease: conf.Config{}.Defaults().Lease}, pledger: &pledger{}, saved: &savedRights{}}
 			l.Keeper, _ = lease.NewKeeper(lease.Config{HostID: "h", SessionID: "s", Renewer: renewer{}, Every: time.Second, Margin: time.Second})
 			ended := time.Now().Add(-time.Hour)
 			l.NoteEndedRenewal(t.Context(), c.answers)

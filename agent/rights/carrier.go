@@ -7,9 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tarn/agent/conf"
-	"tarn/agent/endpoint"
 	"tarn/agent/netns"
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -27,7 +26,7 @@ type carrierLook struct {
 }
 
 // lost reports whether the clients of as are known to be cut off. An answer lags behind by one question.
-func (c *carriers) lost(cfg *conf.Config, as *tarnv1.Assignment) bool {
+func (c *carriers) lost(cfg *Settings, as *tarnv1.Assignment) bool {
 	last := c.last.Load()
 	if (last == nil || time.Since(last.at) >= cfg.Lease.Renew/2) && c.looking.CompareAndSwap(false, true) {
 		go c.look()
@@ -36,7 +35,7 @@ func (c *carriers) lost(cfg *conf.Config, as *tarnv1.Assignment) bool {
 		return false
 	}
 	if at := cmp.Or(as.GetExports().GetService(), as.GetExports().GetShareServer()); at != nil {
-		return slices.ContainsFunc(cfg.Interfaces, func(i endpoint.Interface) bool {
+		return slices.ContainsFunc(cfg.Interfaces, func(i config.Interface) bool {
 			return slices.Contains(i.Tags, at.GetTag()) && last.Interfaces[i.Name]
 		})
 	}
@@ -55,10 +54,10 @@ func (c *carriers) look() {
 
 // exportAddress returns the host's address in export paths. If those have a name, it returns that of export.listen,
 // which may be invalid or unspecified. The name is not looked up: the resolver may be behind the dead link.
-func exportAddress(cfg *conf.Config) netip.Addr {
+func exportAddress(cfg *Settings) netip.Addr {
 	address, err := netip.ParseAddr(cfg.ExportHost)
 	if err != nil {
-		listen, _ := netip.ParseAddrPort(cfg.Export.Listen)
+		listen, _ := netip.ParseAddrPort(cfg.ExportListen)
 		address = listen.Addr()
 	}
 	return address.Unmap().WithZone("")

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"tarn/agent/conf"
-	"tarn/agent/endpoint"
 	"tarn/agent/lease"
 	"tarn/agent/netns"
 	"tarn/agent/workers"
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -19,15 +19,15 @@ func frontIsUnplugged() (netns.Unplugged, error) {
 	return netns.Unplugged{Interfaces: map[string]bool{"eth0": true}, Addresses: map[netip.Addr]bool{netip.MustParseAddr("192.0.2.1"): true}}, nil
 }
 
-func twoLinks(exportHost string) *conf.Config {
-	links := []endpoint.Interface{{Name: "eth0", Tags: []string{"front"}}, {Name: "eth1", Tags: []string{"back"}}}
-	cfg := &conf.Config{ExportHost: exportHost, Interfaces: links}
+func twoLinks(exportHost string) *Settings {
+	links := []config.Interface{{Name: "eth0", Tags: []string{"front"}}, {Name: "eth1", Tags: []string{"back"}}}
+	cfg := &Settings{ExportHost: exportHost, Interfaces: links}
 	cfg.Lease.Renew, cfg.Lease.Duration = 2*time.Second, 10*time.Second
 	return cfg
 }
 
 // lostAfterALook asks twice, as an owner does that asks its copies again.
-func lostAfterALook(c *carriers, cfg *conf.Config, as *tarnv1.Assignment) bool {
+func lostAfterALook(c *carriers, cfg *Settings, as *tarnv1.Assignment) bool {
 	c.lost(cfg, as)
 	synctest.Wait()
 	return c.lost(cfg, as)
@@ -51,7 +51,7 @@ func TestCarrierOfTheClientsCounts(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cfg := twoLinks(c.host)
-			cfg.Export.Listen = c.listen
+			cfg.ExportListen = c.listen
 			if got := lostAfterALook(&carriers{find: frontIsUnplugged}, cfg, &tarnv1.Assignment{Exports: c.exports}); got != c.lost {
 				t.Errorf("%s: lost is %v", name, got)
 			}
@@ -83,7 +83,7 @@ func TestOwnerWithoutCarrierDoesNotServe(t *testing.T) {
 			t.Fatal(err)
 		}
 		keeper.Resume(lease.Right{Share: lease.Share{ReplicaID: "owner", Epoch: 1}, Standing: true})
-		l := &Holder{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(conf.Config{})}
+		l := &Holder{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(conf.Layout{})}
 		l.carriers.find = frontIsUnplugged
 		if !l.serves("owner") {
 			t.Error("it does not serve although nothing is known")

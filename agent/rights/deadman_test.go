@@ -19,7 +19,7 @@ import (
 // TestFenceClassNoneClaimsNothing: the helper is there all the same.
 func TestFenceClassNoneClaimsNothing(t *testing.T) {
 	cfg := conf.Config{Fence: conf.FenceConfig{Class: conf.ClassNone}}.Defaults().Fence
-	l := &Holder{cfg: conf.Config{Fence: cfg}, deadman: &lease.Deadman{}}
+	l := &Holder{cfg: Settings{Fence: cfg}, deadman: &lease.Deadman{}}
 	if class, trouble := l.enforcedBy(); class != tarnv1.FenceClass_FENCE_CLASS_NONE || trouble != "" || l.Class() != class {
 		t.Errorf("class %v, trouble %q", class, trouble)
 	}
@@ -29,7 +29,7 @@ func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		deadman, _ := lease.NewDeadman(lease.DeadmanConfig{Command: []string{"unused"}})
 		l := &Holder{
-			cfg: conf.Config{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
+			cfg: Settings{Logger: slog.New(slog.DiscardHandler)}, deadman: deadman,
 			count: metrics.NewAgent(prometheus.NewRegistry()).CountFence,
 		}
 		target := wire.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}

@@ -12,7 +12,6 @@ import (
 
 	sys "golang.org/x/sys/unix"
 
-	"tarn/agent/conf"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -39,7 +38,7 @@ func (p *pledger) loadPledged(dataDir string, saved []*tarnv1.Assignment) {
 }
 
 // keepPledged keeps pledgedFile up to date until ctx ends. It writes when an outage of the leader begins, and after it.
-func (p *pledger) keepPledged(ctx context.Context, cfg conf.Config, w Replicas) error {
+func (p *pledger) keepPledged(ctx context.Context, cfg Settings, w Replicas) error {
 	file := filepath.Join(cfg.DataDir, pledgedFile)
 	for written, failing := []byte(nil), false; ctx.Err() == nil; {
 		ids := p.dropOvertaken(w)

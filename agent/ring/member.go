@@ -7,17 +7,16 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"tarn/agent/conf"
 	"tarn/agent/hostparts"
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
+	"tarn/internal/config"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -147,7 +146,13 @@ func (p *Member) IsAt(address string) bool { return p == nil || p.ring.Addr() ==
 
 // Config connects the ring to the rest of the agent.
 type Config struct {
-	Host            conf.Config
+	Gossip config.Gossip
+	// Zone, StreamAddress and Pools describe the host to the other members.
+	Zone, StreamAddress string
+	Pools               int
+	// Locate returns the host's address in the ring.
+	Locate          func(context.Context) string
+	Logger          *slog.Logger
 	HostID, Cluster string
 	// Revoked returns an error for a revoked identity.
 	Revoked func(id string) error
@@ -165,8 +170,7 @@ func (p *Member) Run(ctx context.Context) error { return p.ring.Keep(ctx) }
 
 // New prepares the host's gossip membership. It returns nil if gossip is not configured.
 func New(c Config) (*Member, error) {
-	cfg := c.Host
-	if cfg.Gossip.Bind == "" {
+	if c.Gossip.Bind == "" {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), hostparts.CallTimeout)
@@ -176,17 +180,17 @@ func New(c Config) (*Member, error) {
 		learn:   c.Learn,
 		members: c.Counters.GossipMembers,
 		news:    c.Report,
-		log:     cfg.Logger,
+		log:     c.Logger,
 		meta: gossip.Meta{
-			Role: gossip.RoleAgent, HostID: c.HostID, Zone: cfg.AvailabilityZone, StreamAddress: cfg.Advertise,
-			Capabilities: capabilityHash(c.Capabilities(ctx)), Pools: uint32(len(cfg.Pools)),
+			Role: gossip.RoleAgent, HostID: c.HostID, Zone: c.Zone, StreamAddress: c.StreamAddress,
+			Capabilities: capabilityHash(c.Capabilities(ctx)), Pools: uint32(c.Pools),
 		},
 	}
 	var err error
-	p.file, p.ring, err = gossip.Open(cfg.Gossip, gossip.Config{
-		Label: c.Cluster, Meta: p.meta, Accept: p.accept, Notify: p.notify, Logger: cfg.Logger,
-		Locate: func(ctx context.Context) string { return ownHost(ctx, cfg) },
-		Peers:  func() []string { return p.peers(cfg.Gossip.Join) },
+	p.file, p.ring, err = gossip.Open(c.Gossip, gossip.Config{
+		Label: c.Cluster, Meta: p.meta, Accept: p.accept, Notify: p.notify, Logger: c.Logger,
+		Locate: c.Locate,
+		Peers:  func() []string { return p.peers(c.Gossip.Join) },
 		Refused: func(m gossip.Member, err error) {
 			c.Counters.GossipRefused.WithLabelValues(gossip.Reason(err)).Inc()
 			p.followMove(m, err)
@@ -198,22 +202,6 @@ func New(c Config) (*Member, error) {
 	}
 	metrics.RegisterGossipKeys(c.Registry, func() int { return len(p.file.Keyring().Keys) })
 	return p, nil
-}
-
-// ownHost returns the host's address in the ring. One for replication may be on a cable that others do not reach, so a
-// host with two takes the one from which it reaches the control plane.
-func ownHost(ctx context.Context, cfg conf.Config) string {
-	if !cfg.HasTwoAddresses() {
-		return cfg.ReplicationHost()
-	}
-	for _, node := range cfg.Join {
-		if conn, err := cfg.Dial.Within(ctx, time.Second, "udp", node); err == nil { // no packet is sent
-			host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-			_ = conn.Close()
-			return host
-		}
-	}
-	return cfg.ReplicationHost()
 }
 
 // followMove tries the new address of a control-plane node that was refused for it. Only that node can send the roster

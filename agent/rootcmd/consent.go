@@ -16,7 +16,7 @@ import (
 // that includes all datasets below it.
 func AllowDataset(cfg conf.Config, dataset, dir string, tree bool) error {
 	pool, _, _ := strings.Cut(dataset, "/")
-	if _, ok := cfg.Pool(pool); !ok {
+	if _, ok := cfg.Layout().Pool(pool); !ok {
 		return fmt.Errorf("%s is on no pool that this host uses: give the dataset's full name first, and then its path", dataset)
 	}
 	return inplace.Allow(cfg.RootDir(), dataset, dir, tree)
@@ -46,7 +46,7 @@ func Hand(ctx context.Context, cfg conf.Config, dataset string, tree bool) (take
 // AllowBackup records root's consent to a backup of a dataset or a tree. takeBack restores the former consent.
 func AllowBackup(cfg conf.Config, dataset string, tree, withKeys bool) (takeBack func() error, err error) {
 	pool, _, _ := strings.Cut(dataset, "/")
-	if _, ok := cfg.Pool(pool); !ok {
+	if _, ok := cfg.Layout().Pool(pool); !ok {
 		return func() error { return nil }, fmt.Errorf("%s is on no pool that this host uses: `tarn setup --pool %s` adds it", dataset, pool)
 	}
 	set := func(c inplace.Consent) (inplace.Consent, error) {

@@ -30,7 +30,7 @@ type Departure struct {
 	Aside []string
 	// Unmounted has, after Run, the errors of the datasets that could not be mounted and are no active replicas.
 	Unmounted []error
-	storage   conf.Storage
+	storage   hostparts.Storage
 	pools     []string
 }
 

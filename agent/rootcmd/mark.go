@@ -69,7 +69,7 @@ func announceMark(cfg conf.Config) error {
 	return file.Close()
 }
 
-func markOnce(ctx context.Context, storage conf.Storage, datasets []zfs.Dataset) (snapshots []string, err error) {
+func markOnce(ctx context.Context, storage hostparts.Storage, datasets []zfs.Dataset) (snapshots []string, err error) {
 	name := naming.Marked(time.Now())
 	for _, d := range datasets {
 		snapshots = append(snapshots, d.Name+"@"+name)
@@ -86,7 +86,7 @@ func markOnce(ctx context.Context, storage conf.Storage, datasets []zfs.Dataset)
 }
 
 // toMark returns the datasets of the active replicas that the names stand for, sorted.
-func toMark(ctx context.Context, cfg conf.Config, storage conf.Storage, names []string) ([]zfs.Dataset, error) {
+func toMark(ctx context.Context, cfg conf.Config, storage hostparts.Storage, names []string) ([]zfs.Dataset, error) {
 	var active []zfs.Dataset
 	for _, p := range cfg.Pools {
 		list, _ := storage.Datasets(ctx, p.Name) // a pool that is away has none

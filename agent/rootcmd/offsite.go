@@ -15,7 +15,7 @@ func OffsiteLedger(cfg conf.Config) (*offsite.Ledger, error) {
 func OpenOffsite(cfg conf.Config) (local offsite.Local, done func() error, err error) {
 	local.Dir = cfg.OffsiteDir()
 	for _, p := range cfg.Pools {
-		local.Roots = append(local.Roots, cfg.Root(p.Name))
+		local.Roots = append(local.Roots, cfg.Layout().Root(p.Name))
 	}
 	if local.Ledger, err = offsite.ReadLedger(local.Dir); err != nil {
 		return local, nil, err

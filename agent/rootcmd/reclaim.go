@@ -30,7 +30,7 @@ type Reclaimed struct {
 // PlanReclaim returns the datasets of a pool that have the names of this host's replicas, and their marks as received
 // ones. former is the pool's earlier name, or the same.
 func PlanReclaim(ctx context.Context, cfg conf.Config, pool, former string) (all []Reclaimed, err error) {
-	err = withPool(ctx, pool, func(storage conf.Storage, list []zfs.Dataset) error {
+	err = withPool(ctx, pool, func(storage hostparts.Storage, list []zfs.Dataset) error {
 		for _, d := range list {
 			mark := d.User[naming.MarkReplica]
 			recorded, _, err := inplace.Recorded(cfg.RootDir(), mark.Value)
@@ -39,7 +39,7 @@ func PlanReclaim(ctx context.Context, cfg conf.Config, pool, former string) (all
 			}
 			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && inplace.WasSource(cfg.RootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
 			placed := source || recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
-			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.Root(pool)+"/") {
+			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.Layout().Root(pool)+"/") {
 				continue
 			}
 			versions, err := storage.Versions(ctx, d.Name)
@@ -60,7 +60,7 @@ func Reclaim(ctx context.Context, cfg conf.Config, pool, former string, all []Re
 	for _, r := range all {
 		planned[r.Dataset] = true
 	}
-	return withPool(ctx, pool, func(storage conf.Storage, list []zfs.Dataset) (err error) {
+	return withPool(ctx, pool, func(storage hostparts.Storage, list []zfs.Dataset) (err error) {
 		for _, d := range slices.Backward(list) { // a group's share comes after its members
 			if planned[d.Name] {
 				err = errors.Join(err, ownMarks(ctx, storage, d.Name))
@@ -79,7 +79,7 @@ func Reclaim(ctx context.Context, cfg conf.Config, pool, former string, all []Re
 }
 
 // ownMarks sets a dataset's received marks locally, tarn:replica last.
-func ownMarks(ctx context.Context, storage conf.Storage, name string) error {
+func ownMarks(ctx context.Context, storage hostparts.Storage, name string) error {
 	all, err := storage.AllProperties(ctx, name, false)
 	marks := map[string]string{}
 	for prop, p := range all[name] {
@@ -93,7 +93,7 @@ func ownMarks(ctx context.Context, storage conf.Storage, name string) error {
 	return storage.Set(ctx, name, map[string]string{naming.MarkReplica: all[name][naming.MarkReplica].Value})
 }
 
-func withPool(ctx context.Context, pool string, use func(conf.Storage, []zfs.Dataset) error) error {
+func withPool(ctx context.Context, pool string, use func(hostparts.Storage, []zfs.Dataset) error) error {
 	storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: inventory.UserProperties()})
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ type walks map[zfs.GUID]walk
 
 // hasFiles returns treediff.Input.HasFiles for the pool of a base. It searches a mounted container, and judges others,
 // and those that it may not read, by their size.
-func (w walks) hasFiles(ctx context.Context, storage conf.Storage, base string) func(zfs.Dataset) bool {
+func (w walks) hasFiles(ctx context.Context, storage hostparts.Storage, base string) func(zfs.Dataset) bool {
 	empty := sync.OnceValues(func() (zfs.Dataset, error) { return storage.Dataset(ctx, base) })
 	return func(d zfs.Dataset) bool {
 		if like, err := empty(); err != nil || !inventory.MayHaveFiles(d, like.Referenced) && !d.Mounted {
@@ -149,7 +149,7 @@ func (t *Trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 // deferMounts has tarn, and not the boot, mount the excluded datasets that lie in members.
 func (t *Trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset) (err error) {
 	for _, d := range excluded {
-		if d.CanMount == "on" && d.Mounted && d.Local(naming.MarkReplica) == "" && t.cfg.Storage == conf.StorageZFS && t.inMember(d, group) {
+		if d.CanMount == "on" && d.Mounted && d.Local(naming.MarkReplica) == "" && t.layout.Storage == conf.StorageZFS && t.inMember(d, group) {
 			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, inplace.Defer, inplace.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
 		}
 	}
@@ -160,7 +160,7 @@ func (t *Trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, exclu
 // group leaves this host.
 func (t *Trees) spare(ctx context.Context, group *tarnv1.Assignment, uncopied []zfs.Dataset) (err error) {
 	for _, d := range uncopied { // parents first
-		if d.Local(zfs.PropSpared)+d.Local(naming.MarkPlace) == "" && t.cfg.Storage == conf.StorageZFS && !t.inMember(d, group) {
+		if d.Local(zfs.PropSpared)+d.Local(naming.MarkPlace) == "" && t.layout.Storage == conf.StorageZFS && !t.inMember(d, group) {
 			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, inplace.Spare, inplace.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
 		}
 	}

@@ -4,19 +4,17 @@ import (
 	"slices"
 	"sync"
 
-	"tarn/agent/conf"
 	"tarn/agent/foreign"
-	"tarn/agent/hostparts"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
 // foreignExports returns treediff.Input.Exported. It reads the server's exports only if a dataset is new, and then once.
 func (t *Trees) foreignExports() func(zfs.Dataset) *tarnv1.ForeignExport {
-	if !hostparts.HasPaths(t.cfg) || t.cfg.Export.Server != conf.ExportKernel {
+	if t.exports == nil {
 		return nil
 	}
-	read := sync.OnceValues(func() (foreign.Server, error) { return foreign.Read(hostparts.KernelConfig(t.cfg)) })
+	read := sync.OnceValues(func() (foreign.Server, error) { return foreign.Read(*t.exports) })
 	return func(d zfs.Dataset) *tarnv1.ForeignExport {
 		server, _ := read() // without the table of mounts, the paths still count
 		if len(server.Exports) == 0 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +13,8 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/datasethome"
+	"tarn/agent/export"
+	"tarn/agent/hostparts"
 	"tarn/agent/inventory"
 	"tarn/agent/replicate"
 	"tarn/agent/treediff"
@@ -36,8 +39,10 @@ const (
 
 // Trees surveys the trees of the share groups that this host owns.
 type Trees struct {
-	cfg     conf.Config
-	storage conf.Storage
+	layout  conf.Layout
+	exports *export.KernelConfig
+	log     *slog.Logger
+	storage hostparts.Storage
 	workers Replicas
 	places  datasethome.Places
 	poolOf  func(dataset string) *inventory.Pool
@@ -60,19 +65,24 @@ type Replicas interface {
 
 // Config connects the surveys to the rest of the agent.
 type Config struct {
-	Host     conf.Config
-	Storage  conf.Storage
+	Layout   conf.Layout
+	Storage  hostparts.Storage
 	Replicas Replicas
 	Places   datasethome.Places
 	PoolOf   func(dataset string) *inventory.Pool
 	// Wake says that the assignments, or the report of a group's share, have changed.
 	Wake loop.Signal
+	// KernelExports is nil unless the kernel's NFS server serves the shares.
+	KernelExports *export.KernelConfig
+	Logger        *slog.Logger
 }
 
 // New starts nothing.
 func New(c Config) *Trees {
 	return &Trees{
-		cfg:        c.Host,
+		layout:     c.Layout,
+		exports:    c.KernelExports,
+		log:        c.Logger,
 		storage:    c.Storage,
 		workers:    c.Replicas,
 		places:     c.Places,
@@ -130,7 +140,7 @@ func (t *Trees) Run(ctx context.Context) error {
 				continue
 			}
 			if err := t.visit(ctx, as, all); err != nil && ctx.Err() == nil {
-				t.cfg.Logger.Warn("the datasets of a group could not be listed or prepared", "share", as.GetShareName(), "err", err)
+				t.log.Warn("the datasets of a group could not be listed or prepared", "share", as.GetShareName(), "err", err)
 			}
 		}
 		_ = loop.Sleep(ctx, max(surveyPause, time.Since(begun)))
@@ -273,7 +283,7 @@ func (t *Trees) follow(in treediff.Input, survey *tarnv1.TreeSurvey, unseen []st
 func (t *Trees) input(root string, settings *tarnv1.Tree) treediff.Input {
 	pool, _, _ := strings.Cut(root, "/")
 	return treediff.Input{
-		Root: root, Base: t.cfg.Root(pool), Tree: settings, Members: map[string]treediff.Member{},
+		Root: root, Base: t.layout.Root(pool), Tree: settings, Members: map[string]treediff.Member{},
 		Assigned: func(id string) bool { return t.workers.Assignment(id) != nil },
 	}
 }

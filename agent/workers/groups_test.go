@@ -15,7 +15,7 @@ func TestOnlyAMemberInsideAnotherLiesInIt(t *testing.T) {
 		{"apps/web", "/srv/apps/web", false}, {"top", "/srv/top", false}, {"top/a/b", "/srv/top/a/b", true}, {"top/away", "/data", false},
 		{"guest", "/srv/top/guest", true}, {"topmost", "/srv/topmost", false}, {"own/a", "", false}, {"own/a/b", "", true},
 	}
-	set := NewSet(conf.Config{})
+	set := NewSet(conf.Layout{})
 	set.units["root"] = &unit{assignment: &tarnv1.Assignment{GroupId: "g", Container: "tank/srv", Path: "/srv"}}
 	set.units["other"] = &unit{assignment: &tarnv1.Assignment{GroupId: "g", Pool: "disk", Dataset: "disk/srv/apps", Path: "/srv/apps"}}
 	for _, m := range members {

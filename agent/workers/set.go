@@ -30,7 +30,7 @@ type View interface {
 
 // Set has the assignment and the running worker of each replica. Its supervisor changes it. Safe for concurrent use.
 type Set struct {
-	cfg      conf.Config
+	layout   conf.Layout
 	revision atomic.Uint64 // revision of the applied assignments; 0 before the first
 
 	mu      sync.Mutex
@@ -39,8 +39,8 @@ type Set struct {
 }
 
 // NewSet returns an empty set.
-func NewSet(cfg conf.Config) *Set {
-	return &Set{cfg: cfg, units: map[string]*unit{}, leaving: map[string][]*unit{}}
+func NewSet(layout conf.Layout) *Set {
+	return &Set{layout: layout, units: map[string]*unit{}, leaving: map[string][]*unit{}}
 }
 
 // unit supervises one replica: it holds the assignment and the current worker, which may be restarted.
@@ -206,7 +206,7 @@ func (w *Set) MountedAt(mountpoint string) *tarnv1.Assignment {
 func (w *Set) Datasets() map[string]bool {
 	names := map[string]bool{}
 	for _, as := range w.Assignments() {
-		names[w.cfg.BelowBase(as)] = true
+		names[w.layout.BelowBase(as)] = true
 	}
 	return names
 }
@@ -215,7 +215,7 @@ func (w *Set) Datasets() map[string]bool {
 func (w *Set) Tended(dataset string) bool {
 	pool, _, _ := strings.Cut(dataset, "/")
 	as := w.Assignment(path.Base(dataset))
-	return as != nil && w.cfg.BelowBase(as) == dataset || w.isLeaving(path.Base(dataset), pool)
+	return as != nil && w.layout.BelowBase(as) == dataset || w.isLeaving(path.Base(dataset), pool)
 }
 
 // Revision implements pools.Replicas.
@@ -224,7 +224,7 @@ func (w *Set) Revision() uint64 { return w.revision.Load() }
 // DatasetOf returns the dataset of an assigned replica, or "".
 func (w *Set) DatasetOf(replicaID string) string {
 	if as := w.Assignment(replicaID); as != nil {
-		return w.cfg.Dataset(as)
+		return w.layout.Dataset(as)
 	}
 	return ""
 }

@@ -24,8 +24,8 @@ type Supervisor struct {
 }
 
 // NewSupervisor calls assigned after each change of the assignments, and stopped when an unassigned worker has ended.
-func NewSupervisor(set *Set, f Factory, assigned, stopped func()) *Supervisor {
-	return &Supervisor{Set: set, factory: f, assigned: assigned, stopped: stopped, log: set.cfg.Logger}
+func NewSupervisor(set *Set, f Factory, assigned, stopped func(), log *slog.Logger) *Supervisor {
+	return &Supervisor{Set: set, factory: f, assigned: assigned, stopped: stopped, log: log}
 }
 
 // Begin sets the context of all workers. It must be called before Apply.
@@ -51,12 +51,12 @@ func (w *Supervisor) Apply(change assignments.Change) {
 	defer w.mu.Unlock()
 	datasets := make(map[string]string, len(change.After))
 	for _, a := range change.After {
-		datasets[a.GetReplicaId()] = w.cfg.Dataset(a)
+		datasets[a.GetReplicaId()] = w.layout.Dataset(a)
 	}
 	for _, a := range change.Before {
 		id, u := a.GetReplicaId(), w.units[a.GetReplicaId()]
 		// A replica that was renamed, or moved to another pool of this host, needs a new worker.
-		if u != nil && datasets[id] != w.cfg.Dataset(a) {
+		if u != nil && datasets[id] != w.layout.Dataset(a) {
 			w.leaving[id] = append(w.leaving[id], u)
 			delete(w.units, id)
 			u.stop()

@@ -49,7 +49,7 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 				left = append(left, a.GetReplicaId()+" on "+a.GetPool())
 			},
 		}
-		w := NewSupervisor(NewSet(conf.Config{Logger: slog.New(slog.DiscardHandler)}), f, func() {}, func() {})
+		w := NewSupervisor(NewSet(conf.Layout{}), f, func() {}, func() {}, slog.New(slog.DiscardHandler))
 		apply := func(all ...*tarnv1.Assignment) { w.Apply(assignments.Change{Whole: true, After: all}) }
 		w.Begin(t.Context())
 		apply(&tarnv1.Assignment{ReplicaId: "one", Pool: "slow"})

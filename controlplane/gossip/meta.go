@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/config"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,8 +25,8 @@ const (
 // Limits of Meta's strings, in bytes. They keep the encoded Meta within 512 bytes, above which
 // memberlist panics.
 const (
-	MaxZone    = 255 // as long as Manila's availability zones get
-	MaxAddress = 90  // host:port
+	MaxZone    = config.MaxZone
+	MaxAddress = 90 // host:port
 )
 
 // metaVersion is the schema version that this program writes. Fields may be added under the same

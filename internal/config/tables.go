@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -118,3 +119,18 @@ var tagPattern = regexp.MustCompile(`^[\w.-]{1,32}$`)
 
 // IsTag reports whether text is a valid tag for a network interface.
 func IsTag(text string) bool { return tagPattern.MatchString(text) }
+
+// Interface is a network interface on which the host may have service addresses and share servers: [[interface]] in
+// agent.toml.
+type Interface struct {
+	Name string `toml:"name"`
+	// Tags are the names by which address pools and subnets select the interface.
+	Tags []string `toml:"tags"`
+	// Prefixes limit the addresses that may be used outside of VLANs. Default: no limit.
+	Prefixes []netip.Prefix `toml:"prefixes"`
+	// ShareNetworks allows share servers, on any VLAN.
+	ShareNetworks bool `toml:"share_networks"`
+}
+
+// MaxZone is the longest name of an availability zone, in bytes, as in Manila.
+const MaxZone = 255

@@ -61,13 +61,14 @@ func (w *world) startAgent(m *machine) {
 	if h.offsite {
 		offsite = conf.OffsiteConfig{Enabled: true, Hold: conf.Span(w.cluster.holdTime())}
 	}
-	a, err := agent.New(agent.Config{
+	engine := w.openEngine(h)
+	a, err := agent.NewOn(agent.Config{
 		Name: m.name, DataDir: h.disk, Listen: m.address(agentPort), Join: addressesOf(w.nodes), AvailabilityZone: "zone-" + m.name,
 		Pools: pools, Offsite: offsite, Lease: conf.LeaseConfig{Duration: w.cluster.leaseTime()}, Logger: w.logger(p), Version: "sim",
-		Machine: m.bootID(), Clock: clock, Dial: p.dial, Engine: w.openEngine(h),
+		Machine: m.bootID(), Clock: clock, Dial: p.dial, ListUsers: engine.Users,
 		Socket: p.listen(agentPort), AdminSocket: p.listen(agentAdminPort), ViewSocket: p.listen(viewPort),
 		ConnectDeadman: func() (wire.Process, net.Conn) { return w.startDeadman(m, p, clock) },
-	})
+	}, engine)
 	if err != nil && h.frozen {
 		p.close()
 		h.due = time.Now().Add(restartPause)

@@ -124,7 +124,7 @@ func checkStorage(ctx context.Context, cfg conf.Config, ready bool) (all []Findi
 	if cfg.Offsite.Enabled {
 		return all
 	}
-	if err := hostparts.CheckExports(cfg); err != nil && cfg.Export.Server == "kernel" {
+	if err := hostparts.CheckExports(cfg.Layout()); err != nil && cfg.Export.Server == "kernel" {
 		all = append(all, Wrong("nfs", "", "%v", err))
 	}
 	if cfg.Export.Server == "kernel" {

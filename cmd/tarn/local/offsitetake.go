@@ -51,11 +51,11 @@ func (c *OffsiteTakeCmd) Run(ctx context.Context, a *App) error {
 }
 
 func (c *OffsiteTakeCmd) plan(ctx context.Context, b box, pool string) ([]offsite.Taking, error) {
-	if _, known := b.cfg.Pool(pool); !known {
+	if _, known := b.cfg.Layout().Pool(pool); !known {
 		return nil, command.Fail(command.ExitRefused, "tarn does not use the pool %s", pool).Next("`tarn setup --pool %s` adds it", display.ShellWord(pool))
 	}
 	const listed = "`tarn offsite list` shows those that are offered already"
-	plan, err := b.PlanTake(ctx, c.Dataset, b.cfg.Root(pool), c.Recursive)
+	plan, err := b.PlanTake(ctx, c.Dataset, b.cfg.Layout().Root(pool), c.Recursive)
 	switch {
 	case offsite.IsUnfit(err):
 		return nil, command.Fail(command.ExitRefused, "%w", err)
