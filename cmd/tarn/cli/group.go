@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -17,7 +16,6 @@ import (
 	"tarn/controlplane/client"
 	"tarn/internal/display"
 	"tarn/internal/extraspec"
-	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -38,13 +36,6 @@ func (a *app) group(ctx context.Context, ref string) (*tarnv1.Share, error) {
 		return nil, usage("%s is a member of a group", ref).next("name the group, %s", s.GetGroupId())
 	}
 	return nil, usage("share %s is no group", ref).next("`tarn replicate -r` makes one; `tarn share` and `tarn replica` take single shares")
-}
-
-// members returns the share of a group and its members, by name.
-func (a *app) members(ctx context.Context, group *tarnv1.Share) (all []*tarnv1.Share, err error) {
-	all, err = client.All(ctx, a.api.Shares.ListShares, &tarnv1.ListSharesRequest{GroupId: group.GetId()}, (*tarnv1.ListSharesResponse).GetShares)
-	slices.SortFunc(all, func(a, b *tarnv1.Share) int { return strings.Compare(a.GetMemberName(), b.GetMemberName()) })
-	return all, err
 }
 
 type groupShow struct {
@@ -106,11 +97,6 @@ func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
 // isAway reports whether a replica is on a disk that may be away, and is.
 func isAway(r *tarnv1.Replica) bool {
 	return r.GetOffsite() != nil && r.GetObserved().GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE
-}
-
-// placeOf returns the host of host@backend#pool, or the zone for a caller who sees no hosts.
-func placeOf(fullName, zone string) string {
-	return cmp.Or(hostpool.Host(fullName), zone)
 }
 
 func copyText(r *tarnv1.Replica, all []*tarnv1.Replica) string {
@@ -197,21 +183,6 @@ func (a *app) reportUncloned(ctx context.Context, clone *tarnv1.Share) error {
 		}
 	}
 	return err
-}
-
-// replicasOfMembers returns the replicas of a group's shares that are in a state, and those shares by id.
-func (a *app) replicasOfMembers(ctx context.Context, group *tarnv1.Share, state tarnv1.ReplicaState) ([]*tarnv1.Replica, map[string]*tarnv1.Share, error) {
-	members, err := a.members(ctx, group)
-	parts := map[string]*tarnv1.Share{}
-	for _, m := range members {
-		parts[m.GetId()] = m
-	}
-	var all []*tarnv1.Replica
-	for ids := range slices.Chunk(slices.Sorted(maps.Keys(parts)), idsPerCall) {
-		some, unlisted := a.replicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareIds: ids, ReplicaState: state})
-		all, err = append(all, some...), cmp.Or(err, unlisted)
-	}
-	return all, parts, err
 }
 
 // printLossesOfMembers prints each member's loss in the group's last promotion.

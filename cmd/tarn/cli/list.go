@@ -74,12 +74,6 @@ func (c *listCmd) Run(ctx context.Context, a *app) error {
 	}))
 }
 
-// replicas returns all pages of a list of replicas.
-func (a *app) replicas(ctx context.Context, req *tarnv1.ListReplicasRequest) ([]*tarnv1.Replica, error) {
-	req.Limit = pageFlags{}.pageSize()
-	return client.All(ctx, a.api.Replicas.ListReplicas, req, (*tarnv1.ListReplicasResponse).GetReplicas)
-}
-
 func (c *listCmd) rows(ctx context.Context, a *app, shares []*tarnv1.Share) ([]listedShare, error) {
 	all, err := a.replicas(ctx, &tarnv1.ListReplicasRequest{Consistency: c.consistency(), AllProjects: c.All})
 	byShare := map[string][]*tarnv1.Replica{}

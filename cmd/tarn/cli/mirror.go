@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,12 +29,6 @@ func inSlots(s *tarnv1.Share, states ...tarnv1.SlotState) (ids []string) {
 // members returns the ids of the replicas that have a slot; nil unless the share is writable.
 func members(s *tarnv1.Share) []string {
 	return inSlots(s, slotMarking, slotFilling, slotComplete, slotLeaving)
-}
-
-// isWritable reports whether a share is known to be writable. It serves notes only, so it hides errors.
-func (a *app) isWritable(ctx context.Context, shareID string) bool {
-	s, _ := a.share(ctx, shareID)
-	return s.GetMirror() != nil
 }
 
 // mirrorRows adapts the rows of `share show` to a writable share.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,37 +15,6 @@ import (
 
 // maxIDs is the most ids that a list takes as its filter.
 const maxIDs = 1000
-
-// shareAt returns the share or member that has ref as the dataset or the path of one of its replicas. It reads all
-// replicas, so names and ids are tried first.
-func (a *app) shareAt(ctx context.Context, ref string) (*tarnv1.Share, error) {
-	place := path.Clean(ref)
-	replicas, err := a.replicas(ctx, &tarnv1.ListReplicasRequest{})
-	hosts, trees := map[string][]string{}, map[string]bool{}
-	for _, r := range replicas {
-		for _, own := range placesOf(r) {
-			if own == place && (isActive(r) || !a.destroys) {
-				hosts[r.GetShareId()] = append(hosts[r.GetShareId()], placeOf(r.GetHost(), r.GetAvailabilityZone()))
-			}
-			// A member may be mounted anywhere, and a container has no mountpoint.
-			if datasetOf(r) != "" && (strings.HasPrefix(place, own+"/") || path.IsAbs(place)) {
-				trees[r.GetShareId()] = true
-			}
-		}
-	}
-	if err == nil {
-		err = a.findMembersAt(ctx, trees, place, hosts)
-	}
-	shares, unlisted := a.sharesByID(ctx, slices.Collect(maps.Keys(hosts)))
-	if err = cmp.Or(err, unlisted); err != nil {
-		return nil, err
-	}
-	var all []found[*tarnv1.Share]
-	for _, id := range slices.Sorted(maps.Keys(shares)) {
-		all = append(all, found[*tarnv1.Share]{shares[id], command.Printable(shares[id].GetName()) + ", on " + strings.Join(slices.Compact(hosts[id]), ", ")})
-	}
-	return pick("share", ref, all)
-}
 
 // placesOf returns the dataset and the mountpoint of a replica.
 func placesOf(r *tarnv1.Replica) []string {
@@ -169,9 +137,4 @@ var commandSpan = regexp.MustCompile("`tarn (share|share-network|replica|snapsho
 func (a *app) names() *refs.Namer {
 	a.namer = cmp.Or(a.namer, refs.New(a.api))
 	return a.namer
-}
-
-// replicaName returns SHARE/HOST for a message about a replica, or else its id.
-func (a *app) replicaName(ctx context.Context, id string) string {
-	return a.names().Ref(ctx, id)
 }

@@ -49,15 +49,6 @@ func (c *statusCmd) fetchStatus(ctx context.Context, api *client.Client) (*tarnv
 	return api.Operator.GetStatus(ctx, req)
 }
 
-// anyNode returns the self-description of any node that answers. It returns nil if none does, or if
-// the caller is not an operator.
-func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
-	ctx, cancel := context.WithTimeout(ctx, 2*command.LeaderPatience)
-	defer cancel()
-	s, _ := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
-	return s.GetNode()
-}
-
 func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	fmt.Fprintf(w, "cluster %s  leader %s\n", s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"))
 	if age := s.GetAge().AsDuration(); age >= time.Second {
