@@ -463,10 +463,10 @@ func TestChangeWakesItsReplicaAlone(t *testing.T) {
 	})
 }
 
-// A change of some shares leaves a holder as the whole new set would.
+// A change of some shares leaves the grants as the whole new set would.
 func TestChangeIsWantForAPart(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		whole, parts := NewHolder(margin), NewHolder(margin)
+		whole, parts := NewGrants(margin), NewGrants(margin)
 		epochs := map[string]uint64{} // 0: not wanted
 		of := func(ids []string) (shares []Share) {
 			for _, id := range ids {
@@ -484,7 +484,7 @@ func TestChangeIsWantForAPart(t *testing.T) {
 				epochs[id] = rapid.Uint64Range(0, 2).Draw(t, "epoch")
 			}
 			if whole.Want(of(all)) != parts.Change(before, of(ids)) || !maps.Equal(whole.wanted, parts.wanted) ||
-				!maps.Equal(whole.targets, parts.targets) || !reflect.DeepEqual(whole.grants, parts.grants) {
+				!maps.Equal(whole.targets, parts.targets) || !reflect.DeepEqual(whole.byReplica, parts.byReplica) {
 				t.Fatalf("whole %+v, by parts %+v", whole, parts)
 			}
 			granted := of(rapid.SliceOf(rapid.SampledFrom(all)).Draw(t, "granted"))

@@ -34,7 +34,7 @@ func (k *Keeper) askCopies(ctx context.Context) error {
 func (k *Keeper) questions(now time.Duration) map[string][]Question {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.holder.Questions(now - k.config.Every*5/4)
+	return k.grants.Questions(now - k.config.Every*5/4)
 }
 
 // Pledged takes the pledges of one host. sent is a time on the Keeper's clock before the questions left this host.
@@ -42,7 +42,7 @@ func (k *Keeper) Pledged(given []Question, sent time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, q := range given {
-		k.holder.Pledged(q, sent)
+		k.grants.Pledged(q, sent)
 	}
 	loop.Wake(k.pledged)
 }
@@ -51,7 +51,7 @@ func (k *Keeper) extend(ctx context.Context) {
 	k.taking.Lock()
 	defer k.taking.Unlock()
 	k.mu.Lock()
-	all := k.holder.Extensions(k.config.Clock())
+	all := k.grants.Extensions(k.config.Clock())
 	k.mu.Unlock()
 	armed := make([]wire.Armed, len(all))
 	for i, e := range all {
@@ -63,7 +63,7 @@ func (k *Keeper) extend(ctx context.Context) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.holder.Extend(all)
+	k.grants.Extend(all)
 	k.announce()
 }
 
@@ -71,7 +71,7 @@ func (k *Keeper) extend(ctx context.Context) {
 func (k *Keeper) Lists() map[List]bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.holder.Lists(k.config.Clock())
+	return k.grants.Lists(k.config.Clock())
 }
 
 // Refresh asks the leader at once for the present terms of a share or a group.
@@ -86,7 +86,7 @@ func (k *Keeper) Refresh(owner string) {
 func (k *Keeper) unsure() map[string]Share {
 	shares := maps.Clone(k.lacking)
 	if len(k.outdated) > 0 {
-		for id, g := range k.holder.grants {
+		for id, g := range k.grants.byReplica {
 			if k.outdated[id] || k.outdated[g.terms.Owner] {
 				shares[id] = g.share
 			}

@@ -9,14 +9,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// pledgedGroup is a Holder with a group's share and a member, on a clock that the test moves.
+// pledgedGroup is a Grants with a group's share and a member, on a clock that the test moves.
 type pledgedGroup struct {
-	*Holder
+	*Grants
 	now time.Duration
 }
 
 func newPledgedGroup() *pledgedGroup {
-	g := &pledgedGroup{Holder: NewHolder(4 * time.Second)}
+	g := &pledgedGroup{Grants: NewGrants(4 * time.Second)}
 	g.Want([]Share{{ReplicaID: "root", Epoch: 1}, {ReplicaID: "member", Epoch: 1}})
 	g.pass(1)
 	g.grant("v1", "b", "c")

@@ -143,13 +143,13 @@ func (k *Keeper) recordSession(resp *tarnv1.RenewLeaseResponse) {
 func (k *Keeper) request(all bool) (asked Asked, token []byte, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.holder.released || !k.heard {
+	if k.grants.released || !k.heard {
 		return Asked{}, nil, false
 	}
 	k.nonce++
 	defer clear(k.outdated)
 	if all {
-		return k.holder.Ask(k.nonce, k.config.Clock()), k.token, true
+		return k.grants.Ask(k.nonce, k.config.Clock()), k.token, true
 	}
 	return Asked{Nonce: k.nonce, Shares: k.unsure(), Sent: k.config.Clock()}, k.token, true
 }
@@ -185,8 +185,8 @@ func (k *Keeper) guard(ctx context.Context, armed []wire.Armed) error {
 func (k *Keeper) take(granted []Share, asked Asked, until time.Duration, answer *tarnv1.RenewLeaseResponse) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.holder.Take(granted, asked, until)
-	if standing := k.holder.Stand(answer, asked); len(standing) > 0 && k.config.Guard != nil {
+	k.grants.Take(granted, asked, until)
+	if standing := k.grants.Stand(answer, asked); len(standing) > 0 && k.config.Guard != nil {
 		k.config.Guard.Disarm(standing...)
 	}
 	k.announceOf(maps.Keys(asked.Shares))
@@ -195,6 +195,6 @@ func (k *Keeper) take(granted []Share, asked Asked, until time.Duration, answer 
 func (k *Keeper) revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.holder.Revoke(revoked, asked)
+	k.grants.Revoke(revoked, asked)
 	k.announceOf(maps.Keys(asked.Shares))
 }

@@ -28,8 +28,8 @@ type Right struct {
 func (k *Keeper) Right(replicaID string) (Right, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	g, ok := k.holder.grants[replicaID]
-	return k.holder.right(g), ok && (g.standing || k.holder.until(g) > 0)
+	g, ok := k.grants.byReplica[replicaID]
+	return k.grants.right(g), ok && (g.standing || k.grants.until(g) > 0)
 }
 
 // Rights returns all standing rights, and without their Until those that pledges could extend. If leases is true, it
@@ -37,8 +37,8 @@ func (k *Keeper) Right(replicaID string) (Right, bool) {
 func (k *Keeper) Rights(leases bool) (all []Right) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, g := range k.holder.grants {
-		r := k.holder.right(g)
+	for _, g := range k.grants.byReplica {
+		r := k.grants.right(g)
 		if !leases {
 			r.Until = 0
 		}
@@ -49,7 +49,7 @@ func (k *Keeper) Rights(leases bool) (all []Right) {
 	return all
 }
 
-func (h *Holder) right(g grant) Right {
+func (h *Grants) right(g grant) Right {
 	return Right{Share: g.share, Until: h.until(g), Standing: g.standing, Ended: g.ended, Terms: g.terms, Pledged: g.pledged.until > g.until}
 }
 
@@ -59,7 +59,7 @@ func (k *Keeper) Resume(r Right) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.config.Clock()
-	k.holder.Look(now)
+	k.grants.Look(now)
 	if r.Standing {
 		r.Until = now
 	}
@@ -67,9 +67,9 @@ func (k *Keeper) Resume(r Right) {
 	if len(r.Terms.Copies) > 0 && !r.Standing { // without a grant, the copies are asked at once
 		g.sent, g.until, g.pledged = 0, 0, period{now, r.Until}
 		k.grace = r.Terms.Wait - r.Terms.Duration
-		k.holder.relied[r.Terms.List] = max(k.holder.relied[r.Terms.List], r.Until+k.grace)
+		k.grants.relied[r.Terms.List] = max(k.grants.relied[r.Terms.List], r.Until+k.grace)
 	}
-	k.holder.grants[r.ReplicaID] = g
+	k.grants.byReplica[r.ReplicaID] = g
 }
 
 // withoutStanding returns the granted shares that expire with the lease, leaving out standing rights.
@@ -88,15 +88,15 @@ func withoutStanding(granted []Share, answer *tarnv1.RenewLeaseResponse) []Share
 // margins.
 func (k *Keeper) guardEnded(ctx context.Context) {
 	k.mu.Lock()
-	ended := k.holder.unguarded
-	k.holder.unguarded = nil
+	ended := k.grants.unguarded
+	k.grants.unguarded = nil
 	k.mu.Unlock()
 	shares, until := make([]Share, len(ended)), time.Duration(math.MaxInt64)
 	for i, g := range ended {
 		shares[i], until = g.share, min(until, g.until)
 	}
 	if err := k.arm(ctx, shares, max(until, k.config.Clock()+2*k.config.Margin)); err != nil {
-		k.config.Logger.Warn("dead-man was not told of standing rights that have ended", "err", err)
+		k.config.Logger.Warn("the dead-man has no deadline for shares whose standing right has ended; only the agent will stop them", "err", err)
 	}
 }
 
@@ -104,10 +104,10 @@ func (k *Keeper) guardEnded(ctx context.Context) {
 // agent as the host.
 func (k *Keeper) EndStanding(ctx context.Context) {
 	k.mu.Lock()
-	for id, g := range k.holder.grants {
+	for id, g := range k.grants.byReplica {
 		g.terms = Terms{}
-		if k.holder.grants[id] = g; g.standing {
-			k.holder.end(g)
+		if k.grants.byReplica[id] = g; g.standing {
+			k.grants.end(g)
 		}
 	}
 	k.announce()

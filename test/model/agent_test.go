@@ -254,8 +254,8 @@ type adoptKey struct {
 }
 
 // rights rebuilds the product's arithmetic from ages. The clock is at now.
-func (r right) rights(host uint8, now time.Duration) *lease.Holder {
-	out := lease.NewHolder(0)
+func (r right) rights(host uint8, now time.Duration) *lease.Grants {
+	out := lease.NewGrants(0)
 	if r.wants != 0 {
 		out.Want([]lease.Share{wantedShare(host, r.wants)})
 	}

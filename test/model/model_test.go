@@ -11,7 +11,7 @@ import (
 
 // An explicit-state model of who may write and of what becomes of the data
 // (docs/internals/design/0003-model.md), over the product's own decisions: raftfsm.FSM, reconcile.Step,
-// observe.Leases, assignment.ForHost and Entitled, lease.Holder and Asked, and the
+// observe.Leases, assignment.ForHost and Entitled, lease.Grants and Asked, and the
 // replica's worker through replicate.Stepper. What the
 // model adds is the world around them: ZFS and the export server of two hosts, the
 // network, clocks, the dead-man, operators and clients, and what goes wrong.

@@ -9,14 +9,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Holder tracks the shares that a host wants to write and those that it may write. It implements the
+// Grants tracks the shares that a host wants to write and those that it may write. It implements the
 // rules of docs/operate/fencing.md without clock, mutex or network, so that both Keeper and the model
 // of the protocol can use it. All times passed to it must come from one monotonic clock. It is not
 // safe for concurrent use.
-type Holder struct {
-	margin time.Duration
-	wanted map[string]Share // by replica
-	grants map[string]grant // by replica
+type Grants struct {
+	margin    time.Duration
+	wanted    map[string]Share // by replica
+	byReplica map[string]grant
 	// targets counts the wanted shares per target.
 	targets map[wire.Target]int
 	// beat is the time of the last call of Look. Grants whose request was sent before fresh are void.
@@ -52,15 +52,15 @@ type Asked struct {
 	Sent time.Duration
 }
 
-// NewHolder returns an empty Holder. margin is how long before the end of a lease the host must stop
+// NewGrants returns Grants that hold nothing. margin is how long before the end of a lease the host must stop
 // serving writes.
-func NewHolder(margin time.Duration) *Holder {
-	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[wire.Target]int{}, pledges: map[Question]period{}, relied: map[List]time.Duration{}}
+func NewGrants(margin time.Duration) *Grants {
+	return &Grants{margin: margin, wanted: map[string]Share{}, byReplica: map[string]grant{}, targets: map[wire.Target]int{}, pledges: map[Question]period{}, relied: map[List]time.Duration{}}
 }
 
 // Want replaces the set of wanted shares, and drops every grant whose share is missing from the new
 // set or has changed. It reports whether the set contains a new or changed share.
-func (h *Holder) Want(shares []Share) (news bool) {
+func (h *Grants) Want(shares []Share) (news bool) {
 	next := make(map[string]Share, len(shares))
 	for _, s := range shares {
 		next[s.ReplicaID] = s
@@ -72,7 +72,7 @@ func (h *Holder) Want(shares []Share) (news bool) {
 	for _, s := range next {
 		h.targets[s.Target]++
 	}
-	for id, g := range h.grants {
+	for id, g := range h.byReplica {
 		if next[id] != g.share {
 			h.end(g)
 		}
@@ -81,7 +81,7 @@ func (h *Holder) Want(shares []Share) (news bool) {
 }
 
 // Change is like Want for a part of the set: it replaces the shares in before by those in after.
-func (h *Holder) Change(before, after []Share) (news bool) {
+func (h *Grants) Change(before, after []Share) (news bool) {
 	news = slices.ContainsFunc(after, func(s Share) bool { return h.wanted[s.ReplicaID] != s })
 	for _, s := range before {
 		h.unwant(s.ReplicaID)
@@ -92,14 +92,14 @@ func (h *Holder) Change(before, after []Share) (news bool) {
 		h.targets[s.Target]++
 	}
 	for _, s := range slices.Concat(before, after) {
-		if g, ok := h.grants[s.ReplicaID]; ok && h.wanted[s.ReplicaID] != g.share {
+		if g, ok := h.byReplica[s.ReplicaID]; ok && h.wanted[s.ReplicaID] != g.share {
 			h.end(g)
 		}
 	}
 	return news
 }
 
-func (h *Holder) unwant(replicaID string) {
+func (h *Grants) unwant(replicaID string) {
 	s, ok := h.wanted[replicaID]
 	if !ok {
 		return
@@ -111,10 +111,10 @@ func (h *Holder) unwant(replicaID string) {
 }
 
 // wants reports that the target belongs to a wanted share.
-func (h *Holder) wants(target wire.Target) bool { return h.targets[target] > 0 && !h.released }
+func (h *Grants) wants(target wire.Target) bool { return h.targets[target] > 0 && !h.released }
 
 // Ask returns the record of a request for all wanted shares. Call it before sending the request.
-func (h *Holder) Ask(nonce uint64, now time.Duration) Asked {
+func (h *Grants) Ask(nonce uint64, now time.Duration) Asked {
 	return Asked{Nonce: nonce, Shares: maps.Clone(h.wanted), Sent: now}
 }
 
@@ -138,24 +138,24 @@ func (a Asked) Judge(answer *tarnv1.RenewLeaseResponse) (granted []Share, until 
 
 // Take records the grants that Judge returned, skipping shares that are no longer wanted as they were
 // requested. Call it only after the guard has confirmed the deadline.
-func (h *Holder) Take(granted []Share, asked Asked, until time.Duration) {
+func (h *Grants) Take(granted []Share, asked Asked, until time.Duration) {
 	for _, s := range granted {
 		if h.wanted[s.ReplicaID] == s {
-			h.grants[s.ReplicaID] = grant{share: s, sent: asked.Sent, until: until, pledged: h.grants[s.ReplicaID].pledged}
+			h.byReplica[s.ReplicaID] = grant{share: s, sent: asked.Sent, until: until, pledged: h.byReplica[s.ReplicaID].pledged}
 		}
 	}
 }
 
 // Stand adds their terms to the grants that Take has just recorded, and returns the targets of the standing
 // rights among them. The caller must disarm those at the guard.
-func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []wire.Target) {
+func (h *Grants) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []wire.Target) {
 	for _, said := range answer.GetGranted() {
-		g, ok := h.grants[said.GetReplicaId()]
+		g, ok := h.byReplica[said.GetReplicaId()]
 		if !ok || g.sent != asked.Sent || g.share.Epoch != said.GetEpoch() {
 			continue
 		}
 		g.standing, g.ended, g.terms = said.GetStanding(), said.GetEndsStanding(), termsOf(said.GetTerms(), answer)
-		h.grants[said.GetReplicaId()] = g
+		h.byReplica[said.GetReplicaId()] = g
 		if g.standing {
 			standing = append(standing, g.share.Target)
 		}
@@ -164,8 +164,8 @@ func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing
 }
 
 // end drops a grant. A standing right is also queued in unguarded, to be given a deadline.
-func (h *Holder) end(g grant) {
-	delete(h.grants, g.share.ReplicaID)
+func (h *Grants) end(g grant) {
+	delete(h.byReplica, g.share.ReplicaID)
 	if g.standing {
 		h.unguarded = append(h.unguarded, g)
 	}
@@ -173,10 +173,10 @@ func (h *Holder) end(g grant) {
 
 // Revoke drops the grants that the leader has revoked, except where the share has changed since the
 // request, for example to another epoch.
-func (h *Holder) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
+func (h *Grants) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	for _, x := range revoked {
 		s, ok := asked.Shares[x.GetReplicaId()]
-		if g, held := h.grants[x.GetReplicaId()]; ok && held && g.share == s {
+		if g, held := h.byReplica[x.GetReplicaId()]; ok && held && g.share == s {
 			h.end(g)
 		}
 	}
@@ -184,7 +184,7 @@ func (h *Holder) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 
 // Look records the current time, and must be called more often than once per margin. After a longer
 // pause it voids all leases that were requested earlier, and returns the length of the pause.
-func (h *Holder) Look(now time.Duration) (pause time.Duration) {
+func (h *Grants) Look(now time.Duration) (pause time.Duration) {
 	if gap := now - h.beat; h.beat != 0 && gap > h.margin {
 		pause, h.fresh = gap, now
 	}
@@ -193,23 +193,23 @@ func (h *Holder) Look(now time.Duration) (pause time.Duration) {
 }
 
 // Release gives up all rights permanently.
-func (h *Holder) Release() { h.released = true }
+func (h *Grants) Release() { h.released = true }
 
 // Held reports whether the replica may be writable under epoch at this moment.
-func (h *Holder) Held(shareID, replicaID string, epoch uint64, now time.Duration) bool {
-	g, ok := h.grants[replicaID]
+func (h *Grants) Held(shareID, replicaID string, epoch uint64, now time.Duration) bool {
+	g, ok := h.byReplica[replicaID]
 	return ok && g.share.ShareID == shareID && g.share.Epoch == epoch && h.valid(g, now)
 }
 
 // valid reports whether a grant permits writing now. A standing right does until Release. A lease also
 // requires that it was requested after the last pause, that more than the margin is left of it, and
 // that Look was called within the last margin.
-func (h *Holder) valid(g grant, now time.Duration) bool {
+func (h *Grants) valid(g grant, now time.Duration) bool {
 	return !h.released && (g.standing || now < h.until(g)-h.margin && now-h.beat <= h.margin)
 }
 
 // until returns the end of a grant's lease, be it the leader's or the copies'. It is 0 if a pause has voided both.
-func (h *Holder) until(g grant) (end time.Duration) {
+func (h *Grants) until(g grant) (end time.Duration) {
 	for _, s := range [...]period{{g.sent, g.until}, g.pledged} {
 		if s.sent >= h.fresh {
 			end = max(end, s.until)
@@ -219,9 +219,9 @@ func (h *Holder) until(g grant) (end time.Duration) {
 }
 
 // held returns the set of replicas that may be written now.
-func (h *Holder) held(now time.Duration) map[string]bool {
-	out := make(map[string]bool, len(h.grants))
-	for id, g := range h.grants {
+func (h *Grants) held(now time.Duration) map[string]bool {
+	out := make(map[string]bool, len(h.byReplica))
+	for id, g := range h.byReplica {
 		if h.valid(g, now) {
 			out[id] = true
 		}
@@ -230,8 +230,8 @@ func (h *Holder) held(now time.Duration) map[string]bool {
 }
 
 // deadline returns the earliest end of the held leases, without subtracting the margin.
-func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
-	for _, g := range h.grants {
+func (h *Grants) deadline(now time.Duration) (first time.Duration, found bool) {
+	for _, g := range h.byReplica {
 		if h.valid(g, now) && !g.standing && (!found || h.until(g) < first) {
 			first, found = h.until(g), true
 		}
@@ -240,8 +240,8 @@ func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
 }
 
 // next returns the time until the first lease enters its margin, or wait if that is shorter.
-func (h *Holder) next(now, wait time.Duration) time.Duration {
-	for _, g := range h.grants {
+func (h *Grants) next(now, wait time.Duration) time.Duration {
+	for _, g := range h.byReplica {
 		if left := h.until(g) - h.margin - now; left > 0 {
 			wait = min(wait, left)
 		}
