@@ -66,7 +66,7 @@ func (f *follower) Run(ctx context.Context) error {
 	for failures := 0; ; {
 		f.live.beat(loopFollow)
 		err := f.poll(ctx, failures == 0)
-		f.lease.TurnAwayIfRevoked(ctx, err)
+		f.lease.NoteOtherAnswer(ctx, err)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -79,7 +79,7 @@ func (f *follower) Run(ctx context.Context) error {
 			if err := f.register(ctx); err != nil && ctx.Err() == nil {
 				return err
 			}
-		case f.lease.TurnedAway() && f.offsite == nil && f.assigned.Len() > 0:
+		case f.lease.Admission() == rights.TurnedAway && f.offsite == nil && f.assigned.Len() > 0:
 			f.standDown(ctx)
 		default:
 			f.log.Warn("assignments could not be read", "err", err)
@@ -112,16 +112,14 @@ func (f *follower) workAlone(ctx context.Context) {
 	if loop.Sleep(ctx, f.times.Renew/2) != nil {
 		return
 	}
-	if !f.lease.Rejected() || len(resumed) > 0 {
+	if f.lease.Admission().IsAccepted() || len(resumed) > 0 {
 		f.resume(resumed)
 	}
 	for range loop.Ticks(ctx, f.times.Renew/2) {
-		if f.lease.IsAlone(begun.Add(f.times.Duration), f.certificateEnds()) {
-			if woken := f.lease.UseDormant(); len(woken) > 0 {
-				f.resume(append(woken, resumed...))
-			}
+		if woken := f.lease.UseDormantIfAlone(begun.Add(f.times.Duration), f.certificateEnds()); len(woken) > 0 {
+			f.resume(append(woken, resumed...))
 		}
-		if f.lease.RefusedForGood() && f.lease.Count() == 0 {
+		if f.lease.Admission().IsFinal() && f.lease.Count() == 0 {
 			f.standDown(ctx)
 			return
 		}

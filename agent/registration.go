@@ -48,7 +48,7 @@ type registration struct {
 // registeredLease is the part of the lease that a registration needs.
 type registeredLease interface {
 	Class() tarnv1.FenceClass
-	EndStandingIfRejected(ctx context.Context, err error)
+	NoteAnswer(ctx context.Context, err error)
 }
 
 // describe returns the host record to register.
@@ -246,7 +246,7 @@ func (r *registration) register(ctx context.Context, attempt func()) error {
 		attempt()
 		resp, err := call(ctx, r.control, "Register", hostparts.CallTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
 		if !r.control.isRegistered() { // once registered, lease renewals detect a rejection
-			r.lease.EndStandingIfRejected(ctx, err)
+			r.lease.NoteAnswer(ctx, err)
 		}
 		if err == nil {
 			r.control.noteRegistered(resp.GetHost().GetRevision())

@@ -19,7 +19,7 @@ func TestEnginesCountTheirOperations(t *testing.T) {
 	for _, engine := range []string{conf.StorageDir, conf.StorageZFS} {
 		counters := metrics.NewAgent(prometheus.NewRegistry())
 		cfg := Config{Storage: engine, Pools: []conf.PoolConfig{{Name: "tank", Path: t.TempDir()}}, Logger: slog.New(slog.DiscardHandler)}
-		s, err := openStorage(cfg, counters)
+		s, err := openStorage(cfg, nil, counters)
 		if err != nil {
 			t.Fatal(err)
 		}

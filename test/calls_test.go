@@ -39,6 +39,11 @@ var rules = []rule{
 		[]string{"time.Now", "time.Since", "time.Until", "time.After", "time.NewTimer", "time.NewTicker",
 			"math/rand.*", "math/rand/v2.*", "crypto/rand.*", "os.*"},
 		below("raftfsm", "controlplane/schedule", "internal/extraspec")},
+	{"the rules of a host's rights are pure functions",
+		[]string{"time.Now", "time.Since", "time.Until", "os.*"},
+		func(path string) bool {
+			return path == "agent/rights/admission.go" || path == "agent/rights/savedright.go"
+		}},
 	{"results are returned and logs go through slog; only cmd talks to people",
 		[]string{"fmt.Print", "fmt.Println", "fmt.Printf", "log.Print", "log.Printf", "log.Println",
 			"log.Fatal", "log.Fatalf", "log.Fatalln", "log.Panic", "log.Panicf", "os.Exit"},

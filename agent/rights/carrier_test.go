@@ -83,7 +83,7 @@ func TestOwnerWithoutCarrierDoesNotServe(t *testing.T) {
 			t.Fatal(err)
 		}
 		keeper.Resume(lease.Right{Share: lease.Share{ReplicaID: "owner", Epoch: 1}, Standing: true})
-		l := &Holder{Keeper: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(conf.Layout{})}
+		l := &Holder{Lease: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(conf.Layout{})}
 		l.carriers.find = frontIsUnplugged
 		if !l.serves("owner") {
 			t.Error("it does not serve although nothing is known")

@@ -22,7 +22,7 @@ const copiedDir = "copied"
 // copiedReplicas keeps copiedDir. savedRights.mu guards it, except for safe.
 type copiedReplicas struct {
 	dir, host string
-	// saved is by replica, and is true once the file exists.
+	// saved has a key for each copied replica. The value is false until its file in copiedDir has been written.
 	saved map[string]bool
 	// safe has the copied replicas for which no right of a later boot is left on disk.
 	safe sync.Map

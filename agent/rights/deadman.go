@@ -47,7 +47,7 @@ func (l *Holder) openDeadman(changed func()) (guard lease.Guard, err error) {
 	l.deadman, err = lease.NewDeadman(lease.DeadmanConfig{
 		Command: append(slices.Clone(l.cfg.DeadmanCommand), l.cfg.DataDir), Start: startDeadman(l.cfg.Helper),
 		Connect: l.cfg.ConnectDeadman, Clock: l.cfg.Clock,
-		Grace: func() time.Duration { return l.Grace() }, Fenced: l.fenced, Changed: changed, Logger: l.cfg.Logger,
+		Grace: func() time.Duration { return l.keeper.Grace() }, Fenced: l.fenced, Changed: changed, Logger: l.cfg.Logger,
 	})
 	return l.deadman, err
 }
@@ -101,8 +101,8 @@ func (l *Holder) enforcedBy() (tarnv1.FenceClass, string) {
 		return tarnv1.FenceClass_FENCE_CLASS_NONE, "the dead-man is not running"
 	case l.deadman.Trouble() != "":
 		return min(class, tarnv1.FenceClass_FENCE_CLASS_HELPER), l.deadman.Trouble()
-	case class == tarnv1.FenceClass_FENCE_CLASS_WATCHDOG && lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.Grace()) != "":
-		return tarnv1.FenceClass_FENCE_CLASS_HELPER, lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.Grace())
+	case class == tarnv1.FenceClass_FENCE_CLASS_WATCHDOG && lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.keeper.Grace()) != "":
+		return tarnv1.FenceClass_FENCE_CLASS_HELPER, lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.keeper.Grace())
 	}
 	return class, ""
 }

@@ -5,5 +5,6 @@
 // plane has refused.
 //
 // A saved lease is resumed at most once. No right outlasts a boot if another host at home may have a copy of its data.
-// docs/operate/fencing.md has the rules.
+//
+// Two pure functions have the rules: admission.next and savedFacts.worth. docs/operate/fencing.md has their tables.
 package rights

@@ -77,8 +77,8 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.machine = "two"
-		if _, lasts := s.read(id); lasts != c.lasts {
-			t.Errorf("%s: lasts %t", id, lasts)
+		if _, worth := s.read(id); (worth != void) != c.lasts {
+			t.Errorf("%s: its worth is %d", id, worth)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func newPledgingCopy() *pledgingCopy {
 		},
 		seen: &tarnv1.ReplicaReport{ObservedRole: tarnv1.Role_ROLE_SECONDARY, ObservedEpoch: 2, HeadGuid: 7},
 	}
-	c.pledger = &pledger{replicas: c, started: time.Now(), last: map[string]pledge{}}
+	c.pledger = &pledger{replicas: c, admission: func() Admission { return Unheard }, started: time.Now(), last: map[string]pledge{}}
 	return c
 }
 
@@ -50,7 +50,7 @@ func TestOnlyAFollowerPledges(t *testing.T) {
 		"another owner":   func(c *pledgingCopy) { c.as.Source.ReplicaId = "x" },
 		"another machine": func(c *pledgingCopy) { c.as.Pledge.OwnerMachine = "x" },
 		"shorter wait":    func(c *pledgingCopy) { c.as.Pledge.Wait.Seconds-- },
-		"rejected":        func(c *pledgingCopy) { c.rejected.Store(true) },
+		"rejected":        func(c *pledgingCopy) { c.admission = func() Admission { return Refused } },
 	} {
 		c := newPledgingCopy()
 		if change(c); c.asked() != (name == "") {
