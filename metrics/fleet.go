@@ -78,7 +78,7 @@ type ReplicaSample struct {
 	// RPO is in seconds, or 0 if the share has none.
 	RPO float64
 	// AckedSnapshot is the Unix time at which the newest acknowledged snapshot was
-	// taken, by the primary's clock. NaN for none.
+	// taken, by the active host's clock. NaN for none.
 	AckedSnapshot float64
 }
 
@@ -185,7 +185,7 @@ func (s ShareSample) emit(of scrape) {
 		writers = append(slices.Clip(writers), s.PrimaryHost)
 	}
 	for _, host := range writers {
-		of.gauge("tarn_share_primary", "1 for each host that accepts writes for the share; a healthy share has exactly one. A silent host counts as 0. Of a writable share only the owner's host counts.",
+		of.gauge("tarn_share_primary", "1 for each host that accepts writes for the share; a healthy share has exactly one. A silent host counts as 0. Of a writable share only the active replica's host counts.",
 			boolValue(slices.Contains(s.Writers, host)), "host", host)
 	}
 }
@@ -202,10 +202,10 @@ func (r ReplicaSample) emit(of scrape) {
 	if r.RPO > 0 {
 		of.gauge("tarn_replica_rpo_target_seconds", "Lag that the share's type promises.", r.RPO)
 	}
-	of.gauge("tarn_replica_lag_seconds", "Time since the copy was last known equal to the primary's live data, at the least; grows while its agent is silent; absent until a first copy is there. In a writable share: the age of the oldest write that waits to be healed.", r.Lag)
-	of.gauge("tarn_replica_lag_bytes", "Bytes written on the primary that the replica lacks.", r.LagBytes)
+	of.gauge("tarn_replica_lag_seconds", "Time since the copy was last known equal to the active replica's live data, at the least; grows while its agent is silent; absent until a first copy is there. In a writable share: the age of the oldest write that waits to be healed.", r.Lag)
+	of.gauge("tarn_replica_lag_bytes", "Bytes written on the active replica that the replica lacks.", r.LagBytes)
 	of.gauge("tarn_replica_lag_snapshots", "Snapshots that the replica lacks.", r.LagSnapshots)
-	of.gauge("tarn_replica_acked_snapshot_timestamp_seconds", "When the newest acknowledged snapshot was taken, by the primary's clock.", r.AckedSnapshot)
+	of.gauge("tarn_replica_acked_snapshot_timestamp_seconds", "When the newest acknowledged snapshot was taken, by the active host's clock.", r.AckedSnapshot)
 }
 
 func (h HostSample) emit(of scrape) {

@@ -34,7 +34,7 @@ func (r LocalReplica) emit(of scrape) {
 	of.gauge("tarn_replica_last_attempt_timestamp_seconds", "When the last replication step began.", r.LastAttempt)
 	of.gauge("tarn_replica_last_verified_timestamp_seconds", "When the copy's newest snapshot was last verified by GUID.", r.LastVerified)
 	of.gauge("tarn_replica_consecutive_failures", "Replication steps that failed since the last success.", float64(r.ConsecutiveFailures))
-	of.gauge("tarn_replica_source_rolled_back", "1 while the primary is at an older snapshot than this copy.", boolValue(r.SourceRolledBack))
+	of.gauge("tarn_replica_source_rolled_back", "1 while the active replica is at an older snapshot than this copy.", boolValue(r.SourceRolledBack))
 	of.gauge("tarn_oldest_snapshot_timestamp_seconds", "When the oldest snapshot was taken.", r.OldestSnapshot)
 	of.gauge("tarn_newest_snapshot_timestamp_seconds", "When the newest snapshot was taken.", r.NewestSnapshot)
 	of.gauge("tarn_history_bytes", "Space that only the replica's snapshots use.", r.HistoryBytes)

@@ -118,14 +118,14 @@ func TestFleetShowsUnservedSharesAndLeavesOutTheUnknown(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	RegisterFleet(reg, func() Fleet { return sampleFleet() })
 	want := `
-# HELP tarn_share_primary 1 for each host that accepts writes for the share; a healthy share has exactly one. A silent host counts as 0. Of a writable share only the owner's host counts.
+# HELP tarn_share_primary 1 for each host that accepts writes for the share; a healthy share has exactly one. A silent host counts as 0. Of a writable share only the active replica's host counts.
 # TYPE tarn_share_primary gauge
 tarn_share_primary{host="h1",share="s"} 1
 tarn_share_primary{host="h2",share="lost"} 0
 # HELP tarn_failover_data_loss_bound_seconds Upper bound of the time whose writes the share's last failover lost; absent if none, and once the loss is acknowledged or disproved.
 # TYPE tarn_failover_data_loss_bound_seconds gauge
 tarn_failover_data_loss_bound_seconds{share="lost"} 12
-# HELP tarn_replica_lag_seconds Time since the copy was last known equal to the primary's live data, at the least; grows while its agent is silent; absent until a first copy is there. In a writable share: the age of the oldest write that waits to be healed.
+# HELP tarn_replica_lag_seconds Time since the copy was last known equal to the active replica's live data, at the least; grows while its agent is silent; absent until a first copy is there. In a writable share: the age of the oldest write that waits to be healed.
 # TYPE tarn_replica_lag_seconds gauge
 tarn_replica_lag_seconds{replica="r",share="s"} 2.5
 # HELP tarn_replica_state 1 for the state that the replica is in, 0 for the others.
@@ -255,7 +255,7 @@ tarn_failovers_total{kind="planned"} 0
 # TYPE tarn_stonith_total counter
 tarn_stonith_total{result="failed"} 0
 tarn_stonith_total{result="off"} 0
-# HELP agent_tarn_divergence_total Times that a copy was found outside the share's history.
+# HELP agent_tarn_divergence_total Times that a replica had data which the active replica lacks.
 # TYPE agent_tarn_divergence_total counter
 agent_tarn_divergence_total{share="s"} 0
 `

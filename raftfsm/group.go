@@ -94,7 +94,7 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 	case Cloned(s) && h.GetCapabilities()[PastCapability] != "true":
 		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot clone a tree yet; upgrade it", h.GetName())
 	case s.GetInPlace() == s.GetTree().GetContainer() || root != asked.GetPool() && !isBelow(root, asked.GetPool()):
-		return refuse(InvalidArgument, "dataset", "the root of a tree must be in place on pool %q, or be a container there", asked.GetPool())
+		return refuse(InvalidArgument, "dataset", "the root of a tree must be in place on pool %q, or be a parent dataset there", asked.GetPool())
 	}
 	for r := range tx.s.ReplicasOnHost(h.GetId()) {
 		other, _ := tx.s.Share(r.GetShareId())
@@ -118,7 +118,7 @@ func (s *state) CheckGroupSpecs(kind tarnv1.ReplicationType, share *tarnv1.Share
 	case share.GetShareNetworkId() != "":
 		return refuseFor(cause.Unsupported, "share_network", "a group cannot be in a share network")
 	case WantsAddress(share) && share.GetTree().GetContainer():
-		return refuseFor(cause.Unsupported, "share_type", "the root of this group is a container, which clients cannot mount at a service address")
+		return refuseFor(cause.Unsupported, "share_type", "the root of this group is a parent dataset, which clients cannot mount at a service address")
 	}
 	return nil
 }

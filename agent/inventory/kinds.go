@@ -83,7 +83,7 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 // encryption root, which its type does not allow.
 func CheckYield(origin, clone zfs.Dataset) error {
 	if clone.Encrypted && KindOf(origin) == inplace.Inert && KindOf(clone) == "" {
-		return &zfs.Error{Op: "destroy", Object: origin.Name, Class: zfs.ErrHasClones, Text: "a share uses its key", Next: "`tarn share delete " + MarksOf(clone).Share + "` first"}
+		return &zfs.Error{Op: "destroy", Object: origin.Name, Class: zfs.ErrHasClones, Text: "another share is a clone of it, and uses its encryption key", Next: "`tarn share delete " + MarksOf(clone).Share + "` first"}
 	}
 	return nil
 }

@@ -125,7 +125,7 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 }
 
 func mayBeOld() error {
-	return connect.NewError(connect.CodeUnavailable, errors.New("the state of this node may be old, ask another"))
+	return connect.NewError(connect.CodeUnavailable, errors.New("the records of this node may be old, ask another"))
 }
 
 // awaitRevision waits until the host's assignments are newer than req.AfterRevision. It returns false

@@ -66,7 +66,7 @@ func (s *operators) ReadBackup(ctx context.Context, req *tarnv1.ReadBackupReques
 		return nil, err
 	}
 	s.backups.add(d, time.Now())
-	s.Logger.Info("a backup of the state is read", "actor", gate.From(ctx).Actor(), "backup", d.id)
+	s.Logger.Info("a control-plane backup is read", "actor", gate.From(ctx).Actor(), "backup", d.id)
 	return d.read(0)
 }
 

@@ -89,7 +89,7 @@ func (s *replicas) findOrphan(v *raftfsm.View, replicaID string) (*tarnv1.Unknow
 // is about to record them and wait for an operator's decision.
 func checkNotNewer(v *raftfsm.View, shareID string, epoch uint64) error {
 	if share, ok := v.Share(shareID); ok && epoch > share.GetFencing().GetEpoch() {
-		return gate.Refused(cause.NeedsDecision, "replica_id", "its data are newer than what the state knows of share %s: `tarn share show %s` says what has to be decided first", shareID, shareID)
+		return gate.Refused(cause.NeedsDecision, "replica_id", "its data are newer than the control plane's records of share %s: `tarn share show %s` says what has to be decided first", shareID, shareID)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ const inOrphans = "`tarn host orphans list` has"
 // describe lists the decisions that are not repeated, those about data first.
 func (c *comparison) describe() {
 	if c.blind {
-		c.note("the state at the takeover was not kept, so this list is incomplete: see the audit files of that server")
+		c.note("the records at the takeover were not kept, so this list is incomplete: see the audit files of that server")
 	}
 	for s := range c.last.Shares() {
 		if before, existed := c.fork.Share(s.GetId()); existed {

@@ -57,7 +57,7 @@ func (c *checker) survey(m *tarnv1.TreeSurvey) {
 		}
 	}
 	if proto.Size(&tarnv1.Tree{Containers: m.GetContainers()}) > maxContainerBytes {
-		c.fail("replicas.tree", "has containers of more than %d bytes", maxContainerBytes)
+		c.fail("replicas.tree", "has parent datasets of more than %d bytes", maxContainerBytes)
 	}
 	if len(m.GetFound()) > maxFound || slices.ContainsFunc(names, func(name string) bool { return len(name) > 255 || !isMountpoint("/"+name) }) {
 		c.fail("replicas.tree", "has too many datasets, or one without a relative name")

@@ -71,7 +71,7 @@ func (t *tally) checkDisk(disk *tarnv1.DiskTrouble, about *tarnv1.ProblemResourc
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_SYSTEM_DISK_FULL
 	}
 	if disk != nil {
-		t.addProblem(f, "the state of %s is at risk: %s. See `%s`.", machine, sysdisk.Text(disk), f.command)
+		t.addProblem(f, "the records of %s are at risk: %s. See `%s`.", machine, sysdisk.Text(disk), f.command)
 	}
 }
 

@@ -86,7 +86,7 @@ func (l *layout) foretellOrphan(rep *tarnv1.Replica, s step) step {
 	case s.action != actOrphan:
 		return step{}
 	case container != "":
-		s.why = fmt.Errorf("its dataset stays as an orphan, since tarn does not destroy the container %s below it", container)
+		s.why = fmt.Errorf("its dataset stays as an orphan, since tarn does not destroy the parent dataset %s below it", container)
 	default:
 		s.why = errors.New("its dataset stays as an orphan, since its host cannot list the snapshots")
 	}

@@ -34,7 +34,7 @@ func TestServed(t *testing.T) {
 	)
 	promoting := func(s *setting, mode tarnv1.PromotionMode, since time.Duration) {
 		s.share.Fencing.Phase, s.share.Fencing.Mode, s.share.Fencing.StartedAt = tarnv1.FencingPhase_FENCING_PHASE_FENCING, mode, timestamppb.New(ago(since))
-		s.o.Waits.Text = "the target to be sealed"
+		s.o.Waits.Text = "the target to stop receiving"
 	}
 	idle := func(s *setting, since time.Duration) {
 		s.r.Writable, s.o.Heard.Replica.Idle = false, ago(since)
@@ -80,7 +80,7 @@ func TestServed(t *testing.T) {
 		}, notServed, failed, time.Minute, "could not be made: no space"},
 		{"being deleted", func(s *setting) { s.o.Replica.Status = tarnv1.Status_STATUS_DELETING; idle(s, time.Hour) }, changing, 0, 0, "removed"},
 		{"planned promotion", func(s *setting) { promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, time.Second) }, changing, 0, 0, "another replica"},
-		{"planned promotion that hangs", func(s *setting) { promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, time.Minute) }, notServed, promotion, time.Minute, "waits for the target to be sealed"},
+		{"planned promotion that hangs", func(s *setting) { promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, time.Minute) }, notServed, promotion, time.Minute, "waits for the target to stop receiving"},
 		{"forced promotion", func(s *setting) { promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_FORCED, time.Second) }, notServed, promotion, time.Second, "waits for the target"},
 		{"promotion that waits for consent", func(s *setting) {
 			promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_FORCED, time.Minute)

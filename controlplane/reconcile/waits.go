@@ -35,7 +35,7 @@ func WaitingFor(policy Policy, view *raftfsm.View, observed *observe.Snapshot, s
 	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
 		return Wait{tarnv1.WaitReason_WAIT_REASON_LAST_SNAPSHOT, "the target to receive the last snapshot"}
 	case !f.GetSealed():
-		return Wait{tarnv1.WaitReason_WAIT_REASON_SEAL, "the target to be sealed"}
+		return Wait{tarnv1.WaitReason_WAIT_REASON_SEAL, "the target to stop receiving"}
 	}
 	return r.waitingForProof(s, detail)
 }
@@ -152,7 +152,7 @@ func (r *round) waitingForProof(s *shareFacts, detail bool) Wait {
 		if objection := r.objection(s, r.loss(s, proof)); objection != "" {
 			return Wait{tarnv1.WaitReason_WAIT_REASON_CONSENT, "consent: " + objection}
 		}
-		return Wait{tarnv1.WaitReason_WAIT_REASON_LEADER, "the leader to commit the change of ownership"}
+		return Wait{tarnv1.WaitReason_WAIT_REASON_LEADER, "the leader to commit the new active replica"}
 	}
 	owner, _ := r.view.Replica(s.owner())
 	host := owner.GetHostId()

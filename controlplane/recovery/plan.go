@@ -169,7 +169,7 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 		}
 	}
 	if r.Request.GetAlone() && c.GetLabel().GetTree().GetContainer() {
-		return nil, gate.Invalid("alone", "the top of %q is a container, which has no files", c.GetName())
+		return nil, gate.Invalid("alone", "the top of %q is a parent dataset, which has no files", c.GetName())
 	}
 	if item.fresh && c.GetGuid() == 0 {
 		item.Obstacle = "the agent of " + r.From.GetName() + " needs an upgrade"

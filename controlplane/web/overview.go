@@ -85,7 +85,7 @@ func (v *visit) verdict(inv *inventory) (mark, string) {
 	case v.Stale:
 		return mark{unknown, "Unknown"}, "It is not known whether the shares are served and copied"
 	case v.status == nil || !inv.complete:
-		return mark{unknown, "Unknown"}, "The policy hides a part of the state from you"
+		return mark{unknown, "Unknown"}, "The policy hides a part of the cluster from you"
 	case severity == tarnv1.Severity_SEVERITY_CRITICAL:
 		return mark{critical, "Critical"}, headline(v.status)
 	case severity == tarnv1.Severity_SEVERITY_WARNING:

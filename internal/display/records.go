@@ -246,7 +246,7 @@ func PromotionStep(kind tarnv1.PromotionStepKind) string {
 	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_STOP_OWNER:
 		return "stopping writes on the old active"
 	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_SEAL:
-		return "sealing the target"
+		return "stopping the target's stream"
 	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_AWAIT_PROOF:
 		return "waiting for proof that the old active has stopped"
 	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_LAST_SNAPSHOT:

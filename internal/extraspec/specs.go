@@ -137,7 +137,7 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 		violate(ReplicasKey, "needs "+ReplicationTypeKey+" readable or dr")
 	}
 	if out.AutoFailover > 0 && ServesInIsolation(specs, false) {
-		violate(AutoFailoverKey, "excludes "+OnIsolationKey+"=serve: an owner that is not heard of may still serve")
+		violate(AutoFailoverKey, "excludes "+OnIsolationKey+"=serve: an active host that is not heard of may still serve")
 	}
 	if out.MaxShareSizeGiB > 0 && out.MinShareSizeGiB > out.MaxShareSizeGiB {
 		violate(MinSizeKey, "is larger than "+MaxSizeKey)

@@ -66,7 +66,7 @@ groups:
           summary: >-
             RPO of share {{ or $labels.share_name $labels.share }} is missed by far
           description: >-
-            Losing the primary of share {{ or $labels.share_name $labels.share }} now would lose {{ $value | printf "%.1f" }} times what its type promises. `tarn replica show {{ $labels.replica }}` says what its copy waits for.
+            Losing the active replica of share {{ or $labels.share_name $labels.share }} now would lose {{ $value | printf "%.1f" }} times what its type promises. `tarn replica show {{ $labels.replica }}` says what its copy waits for.
       - alert: TarnReplicaError
         expr: >-
           (max by (cluster, share, replica) (tarn_replica_state{state="error"}) == 1)
@@ -118,7 +118,7 @@ groups:
           runbook: tarn runbook TarnPrimaryRolledBack
           runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnprimaryrolledback
           summary: >-
-            The primary of share {{ or $labels.share_name $labels.share }} is older than its copy {{ or $labels.ref $labels.replica }}
+            The active replica of share {{ or $labels.share_name $labels.share }} is older than its copy {{ or $labels.ref $labels.replica }}
           description: Somebody has rolled it back, or destroyed its snapshots. As soon as the share is written again, what only the copy has is put aside.
       - alert: TarnDivergence
         # A process that started within the hour may have counted an event before its first scrape.
@@ -135,7 +135,7 @@ groups:
           summary: >-
             Share {{ or $labels.share_name $labels.share }} has a divergent copy
           description: >-
-            A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list {{ $labels.share }}` shows it.
+            A former active replica held data outside the share's history. It was kept aside: `tarn replica divergent list {{ $labels.share }}` shows it.
       - alert: TarnDivergentCopyWaits
         expr: >-
           (sum by (cluster, share) (tarn_divergent_copies) > 0)
@@ -167,7 +167,7 @@ groups:
           summary: >-
             Share {{ or $labels.share_name $labels.share }} is writable on {{ $value }} hosts
           description: >-
-            The first law is broken. Stop clients of all but the owner, whom `tarn share show {{ $labels.share }}` names, and report a bug.
+            The first law is broken. Stop clients of all but the active replica, which `tarn share show {{ $labels.share }}` names, and report a bug.
       - alert: TarnShareNotServed
         expr: >-
           (max by (cluster, share) (tarn_share_served) == 0)
@@ -195,7 +195,7 @@ groups:
           summary: >-
             Nobody accepts writes for share {{ or $labels.share_name $labels.share }}
           description: >-
-            The owner's host is down or suspended, or a promotion is stuck. `tarn share show {{ $labels.share }}` says what it waits for.
+            The active replica's host is down or suspended, or a promotion is stuck. `tarn share show {{ $labels.share }}` says what it waits for.
       - alert: TarnEpochFell
         expr: >-
           (max by (cluster, share) (tarn_share_epoch) < max by (cluster, share) (tarn_share_epoch offset 5m))

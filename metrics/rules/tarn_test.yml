@@ -32,7 +32,7 @@ tests:
               runbook: tarn runbook TarnRPOMissed
               runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnrpomissed
               summary: RPO of share s is missed by far
-              description: Losing the primary of share s now would lose 6.0 times what its type promises. `tarn replica show late` says what its copy waits for.
+              description: Losing the active replica of share s now would lose 6.0 times what its type promises. `tarn replica show late` says what its copy waits for.
 
   - name: a writable share that heals for long warns, and has neither lost writes nor a missing primary
     interval: 15s
@@ -71,7 +71,7 @@ tests:
               runbook: tarn runbook TarnTwoPrimaries
               runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarntwoprimaries
               summary: Share two is writable on 2 hosts
-              description: The first law is broken. Stop clients of all but the owner, whom `tarn share show two` names, and report a bug.
+              description: The first law is broken. Stop clients of all but the active replica, which `tarn share show two` names, and report a bug.
       - {eval_time: 1m30s, alertname: TarnNoPrimary}
       - eval_time: 3m
         alertname: TarnNoPrimary
@@ -81,7 +81,7 @@ tests:
               runbook: tarn runbook TarnNoPrimary
               runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnnoprimary
               summary: Nobody accepts writes for share none
-              description: The owner's host is down or suspended, or a promotion is stuck. `tarn share show none` says what it waits for.
+              description: The active replica's host is down or suspended, or a promotion is stuck. `tarn share show none` says what it waits for.
 
   - name: a share that is not served is critical after half a minute, and told once
     interval: 15s
@@ -250,7 +250,7 @@ tests:
               runbook: tarn runbook TarnDivergence
               runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarndivergence
               summary: Share s has a divergent copy
-              description: "A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
+              description: "A former active replica held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
       - {eval_time: 9m, alertname: TarnEpochFell}
       - eval_time: 13m
         alertname: TarnEpochFell
@@ -449,7 +449,7 @@ tests:
             exp_annotations:
               runbook: tarn runbook TarnPrimaryRolledBack
               runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarnprimaryrolledback
-              summary: The primary of share s is older than its copy r
+              summary: The active replica of share s is older than its copy r
               description: Somebody has rolled it back, or destroyed its snapshots. As soon as the share is written again, what only the copy has is put aside.
       - {eval_time: 5m, alertname: TarnPrimaryRolledBack}
 
@@ -477,7 +477,7 @@ tests:
               runbook: tarn runbook TarnDivergence
               runbook_url: file:///usr/share/doc/tarn/operate/alerts.md#tarndivergence
               summary: Share web has a divergent copy
-              description: "A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
+              description: "A former active replica held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
       - {eval_time: 170m, alertname: TarnDivergence}
       - eval_time: 102m
         alertname: TarnAutomaticFailover

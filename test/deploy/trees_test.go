@@ -142,7 +142,7 @@ func (s *site) wholePool(s1, s2 *server) {
 	s1.sh("tarn replica delete home/s2 --wait; tarn share unmanage home --wait; zfs create -o canmount=off tank/vms; zfs create tank/vms/a; echo a >/tank/vms/a/disk")
 	s1.sh("tarn replica unmanage web/s2 --wait; tarn share unmanage web --wait; zfs set tarn:exclude=on tank/web")
 	s2.sh("tarn allow-dataset -r tank /tank")
-	s.says(s1.sh("tarn replicate -r tank --to s2 --into tank/s1 --name all"), "it is a container", "its group gets 2 members", "1 container")
+	s.says(s1.sh("tarn replicate -r tank --to s2 --into tank/s1 --name all"), "it is a parent dataset", "its group gets 2 members", "1 parent dataset")
 	s1.sh("tarn group promote all --to s2 --wait")
 	s2.sh("grep a /tank/vms/a/disk; grep old /tank/home/old; zfs list tank/s1/vms/a")
 	s2.sh("zfs create tank/s1/new")

@@ -19,9 +19,9 @@ const idsPerCall = 100
 // error for reportPatience.
 func awaitServing(ctx context.Context, a *app, timeout time.Duration, ids []string) error {
 	const next = "`tarn status` says why a share is not served"
-	a.SetPending("the shares have their new owners", next)
+	a.SetPending("the shares have their new active replicas", next)
 	all := len(ids)
-	return a.await(ctx, waitFlags{Timeout: timeout}, "new owners", func(ctx context.Context) (progress, error) {
+	return a.await(ctx, waitFlags{Timeout: timeout}, "new active replicas", func(ctx context.Context) (progress, error) {
 		left, err := unserved(ctx, a.api, ids)
 		if err != nil || len(left) == 0 {
 			return progress{done: err == nil, text: command.Plural(all, "share") + " served", fraction: 1}, err

@@ -23,7 +23,7 @@ func (a *app) printTreePlan(ctx context.Context, w io.Writer, tree *tarnv1.TreeS
 		fmt.Fprintf(w, "  not copied: %d more\n", n)
 	}
 	if n := int(tree.GetContainerCount()); n > 0 {
-		fmt.Fprintf(w, "  not copied, since they cannot be mounted and hold next to nothing: %s\n", command.Plural(n, "container"))
+		fmt.Fprintf(w, "  not copied, since they cannot be mounted and hold next to nothing: %s\n", command.Plural(n, "parent dataset"))
 	}
 	if n := int(tree.GetCloneCount()); n > 0 {
 		fmt.Fprintf(w, "  sent whole: %s, which need %s on the copy\n", command.Plural(n, "clone"), bytesText(tree.GetCloneBytes()))

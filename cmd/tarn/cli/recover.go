@@ -41,7 +41,7 @@ type recoverFlags struct {
 type recoverCmd struct {
 	Name      string `arg:"" optional:"" help:"Name or id of a share, a group or a member, or the dataset of a copy. Without it, list the copies."`
 	From      string `required:"" help:"Host that has the copy, as HOST or HOST#POOL, or a pool of this machine." placeholder:"HOST"`
-	Into      string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former owner is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
+	Into      string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former active replica is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
 	Alone     bool   `help:"Leave the datasets below it behind."`
 	At        moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
 	NoHistory bool   `help:"Bring only the last state, as when an older one is damaged. It makes a new share."`
@@ -279,7 +279,7 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 		return fail(exitRefused, "some lost shares are not back").next("import the pools, or run the commands above")
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_NOTHING:
 		return fail(exitNotFound, "no share of which %s has a complete copy is lost", req.GetFromHost()).
-			next("`tarn recover NAME --from %s` brings one copy back, also beside its owner", req.GetFromHost())
+			next("`tarn recover NAME --from %s` brings one copy back, also beside the active replica", req.GetFromHost())
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED:
 		return fail(exitRefused, "some copies have no description, and may be of lost shares").
 			next("upgrade tarn on that host if it is older, and run the commands above")

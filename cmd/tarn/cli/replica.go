@@ -28,7 +28,7 @@ type replicaCmd struct {
 	Delete            replicaDelete         `cmd:"" help:"Delete replicas. The last active replica cannot be deleted. In a writable share a second one goes with it."`
 	Unknown           replicaUnknown        `cmd:"" help:"Replicas that exist on hosts but not in the control plane's state, after a restore."`
 	Divergent         replicaDivergent      `cmd:"" help:"Data that were set aside when the histories of replicas forked."`
-	Unmanage          replicaUnmanage       `cmd:"" help:"Remove a secondary replica from tarn and keep its dataset; operators only."`
+	Unmanage          replicaUnmanage       `cmd:"" help:"Remove a copy from tarn and keep its dataset; operators only."`
 	ExportLocation    replicaExportLocation `cmd:"" help:"Paths at which clients mount a replica."`
 }
 

@@ -61,7 +61,7 @@ func (c *replicateCmd) printPlan(ctx context.Context, a *app, req *tarnv1.Replic
 		fmt.Fprintf(w, "  nothing of that happens while files are open, as now by %s\n", command.Printable(strings.Join(by, ", ")))
 	}
 	if by := p.GetCopy().GetOpenBy(); len(by) > 0 {
-		fmt.Fprintf(w, "  the copy is not taken over while its files are open, as now by %s\n", command.Printable(strings.Join(by, ", ")))
+		fmt.Fprintf(w, "  the existing copy cannot be adopted while its files are open; they are open in %s\n", command.Printable(strings.Join(by, ", ")))
 	}
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
 		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
@@ -105,7 +105,7 @@ func (c *replicateCmd) printKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetReq
 func adoptionText(found *tarnv1.ManageFinding) string {
 	switch {
 	case found.GetContainer():
-		return "it is a container, whose own files are not copied"
+		return "it is a parent dataset, whose own files are not copied"
 	case !found.GetInPlace():
 		return fmt.Sprintf("it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again",
 			found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))

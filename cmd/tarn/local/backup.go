@@ -190,7 +190,7 @@ func (c *stateRestore) Run(ctx context.Context, a *App) error {
 	case a.Output != "table":
 		return a.PrintMachine(a.Stdout, done)
 	}
-	fmt.Fprintf(a.Stdout, "node %s has the state of index %d, of %s\n", done.NodeID, done.Index, command.LocalTime(done.TakenAt))
+	fmt.Fprintf(a.Stdout, "node %s has the records of index %d, of %s\n", done.NodeID, done.Index, command.LocalTime(done.TakenAt))
 	for _, s := range done.Unasked {
 		fmt.Fprintf(a.Stdout, "did not answer: %s at %s: it must never run with its old data again\n", s.ID, s.Address)
 	}

@@ -157,7 +157,7 @@ func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Confi
 	if err != nil {
 		return errors.Join(err, install.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", install.NodeUnit))
 	}
-	fmt.Fprintf(a.Stderr, "the state of %s is restored; the one before is in %s\n", command.LocalTime(summary.TakenAt), aside)
+	fmt.Fprintf(a.Stderr, "the records of %s are restored; the earlier ones are in %s\n", command.LocalTime(summary.TakenAt), aside)
 	return nil
 }
 

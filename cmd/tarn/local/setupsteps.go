@@ -134,7 +134,7 @@ func (n *installation) begunText() string {
 // checkEarlier fails if the machine has certificates from a setup for another cluster, since two clusters must not share
 // an authority.
 func (n *installation) checkEarlier() error {
-	const advice = "repeat the command that made them; or `%s` deletes them with all state of tarn, and leaves the pools"
+	const advice = "repeat the command that made them; or `%s` deletes them with all records of tarn, and leaves the pools"
 	before, _ := os.ReadFile(install.BegunFile) // it is missing at the first attempt
 	if string(before) != n.begunText() && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
 		return command.Fail(command.ExitRefused, "this machine has certificates of another set-up").Next(advice, install.Purge())

@@ -1563,7 +1563,7 @@ type ReplicaServiceClient interface {
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
 	// Lists the newest 16 promotions of a share, the newest first.
 	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
-	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes again under a
+	// Cancels a promotion whose demotion has not been acknowledged yet. The same replica accepts writes again under a
 	// new epoch. Done when GetShare shows the share as served.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
 	// Makes a copy compare itself with the active replica, and catch up. Operators only. Done when GetReplica shows
@@ -2200,7 +2200,7 @@ type ReplicaServiceHandler interface {
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
 	// Lists the newest 16 promotions of a share, the newest first.
 	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
-	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes again under a
+	// Cancels a promotion whose demotion has not been acknowledged yet. The same replica accepts writes again under a
 	// new epoch. Done when GetShare shows the share as served.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
 	// Makes a copy compare itself with the active replica, and catch up. Operators only. Done when GetReplica shows
