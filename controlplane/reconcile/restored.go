@@ -155,7 +155,7 @@ func (r *round) proposeFound(s *shareFacts, found *raftv1.FoundEpochs) {
 func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 	f := s.fencing
 	if raftfsm.Recovering(s.Share) {
-		return "its data, from the copy " + r.describeReplica(s, f.GetRecoveringFrom(), detail)
+		return r.describeRecovery(s, detail)
 	}
 	if text := r.describeUndecided(s, detail); text != "" {
 		return text
@@ -176,6 +176,19 @@ func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 	}
 	return "the word of every host after the restore, whether it has newer data: not yet of replica " + strings.Join(names, ", ") +
 		"; start their hosts, or, if they are lost for good, delete these replicas with --force"
+}
+
+// describeRecovery returns what a share that is being recovered is waiting for.
+func (r *round) describeRecovery(s *shareFacts, detail bool) string {
+	const deleted = "an operator, because the copy that it was reading has been deleted; "
+	source := s.fencing.GetRecoveringFrom()
+	if _, exists := r.view.Replica(source); exists {
+		return "its data, from the copy " + r.describeReplica(s, source, detail)
+	}
+	if slices.ContainsFunc(s.replicas, raftfsm.IsOffsite) {
+		return deleted + "repeat the recovery from its other off-site copy"
+	}
+	return deleted + "`tarn share delete " + s.GetId() + " --force` gives the recovery up"
 }
 
 // describeReplica returns a replica's id and zone. With detail, which is for operators, it adds the

@@ -272,3 +272,12 @@ func TestLentSourceOfARecoveryIsUnmanaged(t *testing.T) {
 		1s unmanage-copy past box
 	`)
 }
+
+func TestLentSourceOfARecoveryIsDeleted(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true, FirstCopy: 5 * time.Second}, `
+		0s share a s1 dr manual
+		0s copy a box
+		40s recover-at a box 5s
+		0s delete-copy past box
+	`)
+}

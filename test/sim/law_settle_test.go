@@ -45,6 +45,7 @@ func (w *world) settle() {
 		w.must(w.boot(nil)) // an agent may still have been stopping
 		w.inviteRefusedHosts()
 		w.renameOrphans()
+		w.giveUpRecoveries()
 		var unsettled error
 		if problems, unsettled = w.checkSettled(); unsettled == nil {
 			break
@@ -73,6 +74,25 @@ func (w *world) settle() {
 			w.checkCommand(p)
 		}
 		ran[p.GetCommand()] = true
+	}
+}
+
+// giveUpRecoveries deletes each share whose problem advises that, because an operator has deleted the copy that it was reading.
+func (w *world) giveUpRecoveries() {
+	for _, s := range w.oracle.shares() {
+		if source := s.GetFencing().GetRecoveringFrom(); source == "" || !w.oracle.orders.has(deleteReplica, source) {
+			continue
+		}
+		advises := func(p *tarnv1.Problem) bool {
+			return strings.Contains(p.GetText(), "`tarn share delete "+s.GetName()+" --force`")
+		}
+		if slices.ContainsFunc(w.anyStatus(context.Background()).GetProblemDetails(), advises) {
+			for _, member := range w.oracle.membersOf(s) {
+				w.oracle.orders.give(deleteShare, member.GetId())
+			}
+			code, output := w.runTarn(context.Background(), []string{"share", "delete", s.GetName(), "--force", "--yes"}, w.nodes...)
+			w.note("    the recovery of %s is given up: %d %s", s.GetName(), code, output)
+		}
 	}
 }
 
