@@ -104,9 +104,11 @@ func verbOf(args []string) (*kong.Node, error) {
 }
 
 // IsRefusal reports whether a command has ended with a refusal. A failover that leaves only some shares behind is none, nor
-// is a takeover that gives the cluster a leader, or the lack of an answer.
+// is a takeover that gives the cluster a leader, or the lack of an answer. Nor is a dataset in the way of a new copy: only
+// the dry run asks its host, and it names the remedy.
 func IsRefusal(code int, output string) bool {
 	helps := strings.Contains(output, "Force takes over") || strings.Contains(output, "the control plane would go on without")
 	isPartial := code == command.ExitRefused && helps && strings.Contains(output, "would not be taken over")
-	return !slices.Contains([]int{command.ExitOK, command.ExitUnavailable, command.ExitInterrupted}, code) && !isPartial
+	inTheWay := strings.Contains(output, "and cannot become the copy") && strings.Contains(output, "`zfs rename ")
+	return !slices.Contains([]int{command.ExitOK, command.ExitUnavailable, command.ExitInterrupted}, code) && !isPartial && !inTheWay
 }

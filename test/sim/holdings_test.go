@@ -54,6 +54,8 @@ type holding struct {
 	in *dataset
 	// next is the creation of the earliest snapshot of the same tool that has followed it there. replaced is when any did.
 	next, replaced time.Time
+	// heirWasFull is set for the state of a removed replica, once a pool that was short of space has destroyed the same.
+	heirWasFull bool
 }
 
 type holdingKey struct {

@@ -155,6 +155,9 @@ func (o *oracle) checkHistory() {
 		if o.isPurged(h.in) {
 			o.history.discarded = append(o.history.discarded, h.version)
 		}
+		for _, original := range o.history.inherited {
+			original.heirWasFull = original.heirWasFull || h.in.machine.host.wasFull && h.version.includes(original.version)
+		}
 	}
 	for _, h := range gone {
 		if ordered = ordered || o.isPurged(h.in) || o.isDue(h.in, deleteReplica, h.in.replica); !o.isPurged(h.in) {

@@ -115,7 +115,7 @@ func (s *service) observeHost(m *machine) {
 	f, led := s.hosts[m], s.w.isLed(m)
 	if f.process != m.host.process {
 		f.process, f.led, f.unsure = m.host.process, span{}, false
-		if f.heardAt.Before(s.nodesChanged) {
+		if !f.heardAt.After(s.nodesChanged) {
 			f.lagLostAt = time.Now()
 		}
 	}

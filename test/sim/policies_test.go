@@ -122,7 +122,7 @@ func (o *oracle) policyOf(r *tarnv1.Replica) *policy {
 // given --now or its pool was short of space; off-site it counts for the hold time in any case.
 func (o *oracle) rulesThatKeep(h *holding) (rules []rule) {
 	grace, host := graceTime, h.in.machine.host
-	if o.orders.has(endGrace, o.groupOf(h.in.share)) || host.wasFull || o.voidedLog != nil {
+	if o.orders.has(endGrace, o.groupOf(h.in.share)) || host.wasFull || h.heirWasFull || o.voidedLog != nil {
 		grace = o.holdOf(h.in)
 	}
 	for _, p := range o.history.policies[h.in.replica] {

@@ -239,7 +239,7 @@ func (w *world) renameOrphans() {
 				pool, name := m.host.pool.Load(), root+"/"+s.GetName()
 				d, _, exists := pool.Peek(name)
 				_, known := w.oracle.log.Replica(strings.TrimPrefix(d.Local("tarn:replica"), "released."))
-				if exists && !known && w.serverOf(s.GetName()) != m && d.Newest != "" {
+				if exists && !known && w.oracle.placeOf(w.oracle.ownerOf(s)) != (place{m, root}) && d.Newest != "" {
 					_ = pool.Rename(byTool, name, name+"-"+uuid.NewString()) // the next look tries again
 				}
 			}
