@@ -330,7 +330,7 @@ type ShareTypeServiceClient interface {
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
 	// Lists the share types that the project may use.
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
-	// Changes a share type's name, description or visibility. Shares made since 0.7 show the new name.
+	// Changes a share type's name, description or visibility. Its shares show the new name.
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
 	// Deletes a share type. Refused while shares of the type exist.
 	DeleteShareType(context.Context, *v1.GetRequest) (*v1.Empty, error)
@@ -552,7 +552,7 @@ type ShareTypeServiceHandler interface {
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
 	// Lists the share types that the project may use.
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
-	// Changes a share type's name, description or visibility. Shares made since 0.7 show the new name.
+	// Changes a share type's name, description or visibility. Its shares show the new name.
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
 	// Deletes a share type. Refused while shares of the type exist.
 	DeleteShareType(context.Context, *v1.GetRequest) (*v1.Empty, error)
