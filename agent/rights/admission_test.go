@@ -36,7 +36,7 @@ func TestAdmissionFollowsTheManual(t *testing.T) {
 		"the leader refuses it":                               {{answer: refusal, at: begun.Add(patience)}},
 		"the same, and it has a right that ends with a boot":  {{answer: refusal, at: begun, hasRightOfThisBoot: true}},
 		"the same, after it has had a lease, or for too long": {{answer: refusal, at: begun, hadLease: true}, {answer: refusal, at: late}},
-		"no leader answers":                                   {{answer: noVerdict, at: late}},
+		"no leader answers, or it fails otherwise":            {{answer: noVerdict, at: late}},
 		"the host is removed or revoked":                      {{answer: removed, at: begun}},
 		"its ended certificate is denied for too long":        {{answer: certificateDenied, at: late}},
 		"any other answer about that certificate": {

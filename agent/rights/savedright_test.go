@@ -30,7 +30,7 @@ func TestSavedRightsFollowTheManual(t *testing.T) {
 		"its pool is no longer the host's, its share is being reverted, or the machine has no boot id": func(f savedFacts) bool {
 			return !f.poolHere || f.reverting || !f.bootKnown
 		},
-		"it is from an earlier boot, and its share has no service address and was never sent to another host": func(f savedFacts) bool {
+		"it is from an earlier boot, and its share has no service address, no `tarn:on_isolation`, and was never sent to another host": func(f savedFacts) bool {
 			return !f.sameBoot && f.right.Standing && f.right.Terms.AfterBoot && !f.copied
 		},
 		"it is from an earlier boot":           func(f savedFacts) bool { return !f.sameBoot },

@@ -180,7 +180,7 @@ func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 
 // describeRecovery returns what a share that is being recovered is waiting for.
 func (r *round) describeRecovery(s *shareFacts, detail bool) string {
-	const deleted = "an operator, because the copy that it was reading has been deleted; "
+	const deleted = "an operator, because the replica that it was reading has been deleted; "
 	source := s.fencing.GetRecoveringFrom()
 	if _, exists := r.view.Replica(source); exists {
 		return "its data, from the copy " + r.describeReplica(s, source, detail)
@@ -188,7 +188,7 @@ func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 	if slices.ContainsFunc(s.replicas, raftfsm.IsOffsite) {
 		return deleted + "repeat the recovery from its other off-site copy"
 	}
-	return deleted + "`tarn share delete " + s.GetId() + " --force` gives the recovery up"
+	return deleted + "end this recovery with `tarn share delete " + s.GetId() + " --force`, and then repeat it if the copy is still on its host"
 }
 
 // describeReplica returns a replica's id and zone. With detail, which is for operators, it adds the
