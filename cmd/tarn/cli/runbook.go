@@ -36,6 +36,9 @@ func (c *runbookCmd) Run(a *app) error {
 	}
 	i := slices.IndexFunc(all, func(s runbookSection) bool { return s.isCalled(wanted) })
 	if i < 0 {
+		i = slices.IndexFunc(all, func(s runbookSection) bool { return s.isCalled("a-" + wanted) })
+	}
+	if i < 0 {
 		return fail(exitNotFound, "the manual has no section %q", strings.Join(c.Topic, " ")).next("`tarn runbook` lists them")
 	}
 	text := all[i].text()
