@@ -107,7 +107,12 @@ func (n *Node) askEarlier(ctx context.Context, members []backup.Server) ([]backu
 			silent = append(silent, m)
 		}
 	}
-	for _, addr := range append(slices.Clone(n.cfg.Join), n.cfg.Advertise) {
+	addresses := append(slices.Clone(n.cfg.Join), n.cfg.Advertise)
+	slices.Sort(addresses)
+	for _, addr := range slices.Compact(addresses) {
+		if slices.ContainsFunc(members, func(m backup.Server) bool { return m.Address == addr }) {
+			continue
+		}
 		if _, err := n.askOne(ctx, peers, addr); err != nil {
 			return nil, err
 		}

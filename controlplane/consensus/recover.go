@@ -88,6 +88,11 @@ func Peek(cfg Config) (out Peeked, err error) {
 	}
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(cfg.Stream.Addr().String()))
 	defer func() { err = errors.Join(err, trans.Close(), store.db.Close()) }()
+	defer func() {
+		if p := recover(); p != nil { // raft panics when it cannot read an entry
+			err = fmt.Errorf("%w: %v", ErrStoreFailed, p)
+		}
+	}()
 	c, err := raft.GetConfiguration(cfg.raftConfig(), &trackedFSM{inner: cfg.FSM}, store.logs, store.stable, store.snaps, trans)
 	if err != nil {
 		return Peeked{}, fmt.Errorf("read members: %w", err)

@@ -241,6 +241,7 @@ func secondDay(s *site, s1, s2 *server) {
 	s.says(s1.sh("tarn replicate tank/home --to s2 --allow 192.0.2.0/24"), "already")
 	s1.servesThrough("no witness, the owner is upgraded", home, s1.upgrade)
 	s2.certificateEnds(s1)
+	s1.sh("tarn operator snapshot save /root/before-move")
 	s2.sh("ip address flush dev eth0; ip address add 192.0.2.12/24 dev eth0")
 	s2.address = "192.0.2.12"
 	s2.types("tarn setup --address 192.0.2.21", "192.0.2.21", s2.address)
@@ -280,6 +281,7 @@ func (s *site) restore(s1, s2 *server) {
 	s1.until("cd /tank/tarn/$(tarn -q replica show late/s1) && echo late >f")
 	late, copied := strings.TrimSpace(s1.sh("tarn -q replica show late/s1")), strings.TrimSpace(s1.sh("tarn -q replica show late/s2"))
 	s1.refuses("tarn share manage tank/tarn/"+late+" --host s1 --dry-run", "where tarn keeps its own")
+	s1.refuses("tarn restore /root/before-move", "systemctl stop tarn-controlplane")
 	s1.refuses("tarn restore "+backup, "systemctl stop tarn-controlplane")
 	s2.types("systemctl stop tarn-controlplane")
 	s1.types("tarn restore FILE", "FILE", backup)

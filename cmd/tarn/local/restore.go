@@ -207,7 +207,7 @@ func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config,
 		return "", err
 	}
 	defer os.RemoveAll(next.DataDir) //nolint:errcheck // a leftover directory is harmless
-	next.PKIDir = next.DataDir
+	next.PKIDir, next.Join = next.DataDir, knownNodes(cfg)
 	if err = install.IssueNode(ca, next); err == nil {
 		_, err = controlplane.Restore(ctx, next, f)
 	}
@@ -224,4 +224,15 @@ func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config,
 		return "", err
 	}
 	return aside, errors.Join(install.IssueNode(ca, cfg), install.SaveAuthority(ca, cfg.PKIDir))
+}
+
+// knownNodes returns the addresses of the nodes that a stopped node knows. One of them may have joined or moved since a
+// backup was taken, and still run.
+func knownNodes(cfg controlplane.Config) []string {
+	all := slices.Clone(cfg.Join)
+	present, _ := controlplane.Inspect(cfg) // a log that is lost or damaged names no node
+	for _, s := range present.Servers {
+		all = append(all, s.Addr)
+	}
+	return all
 }
