@@ -51,7 +51,7 @@ func printedRunbook(t *testing.T, name string) string {
 // Messages, alerts and scripts use the names that a release has accepted. Each keeps printing its procedure, whichever
 // page that is on.
 func TestRunbookKeepsItsNames(t *testing.T) {
-	names, err := os.ReadFile("testdata/runbooks.txt")
+	names, err := os.ReadFile("testdata/runbooks.list")
 	if err != nil {
 		t.Fatal(err)
 	}
