@@ -28,6 +28,7 @@ func (w *Worker) handlePull(r pullResult) {
 	delete(w.failures, doPull)
 	delete(w.failures, doPullStaging)
 	w.s.confirmed, w.s.flags, w.s.otherFlags, w.s.lighter = true, r.step.Flags, "", ""
+	w.s.pulledIn = w.s.a.GetEpoch()
 	w.s.tail.shared, w.s.tail.newest, w.s.aheadSince = r.step.To, 0, time.Time{}
 	w.s.forkStays, w.s.pruned, w.s.baselessSince, w.s.neverFollowed = false, false, time.Time{}, false
 	if r.staging {

@@ -66,6 +66,15 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 	return r
 }
 
+// describeRejoining says whether a former owner follows with its own dataset. The leader then withdraws its loss, so a pull
+// must have shown that the source has its data. A lag does not show that: the instant of a group gives it one.
+func (w *Worker) describeRejoining(r *tarnv1.ReplicaReport) {
+	epoch, isRoot := w.s.a.GetEpoch(), w.s.a.GetTree() != nil
+	wasOwner, compared := w.s.f.received.Lasting() && !w.s.f.received.Unbroken(), w.s.pulledIn == epoch
+	r.Unsurveyed = w.s.following() && (wasOwner && !compared || isRoot && w.surveyedIn.Load() != epoch) // read first, as it is stored last
+	r.Rejoined = wasOwner && compared && (!isRoot || w.onlyMembersIn.Load() == epoch)
+}
+
 // describe adds the fields that require an existing dataset to the report.
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	f, n := &w.s.f, w.s.reportedHead()
@@ -76,8 +85,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
 	r.History.WaitingStates = int32(w.upkeep.waiting)
 	r.DatasetGuid = uint64(w.s.placed().GUID)
-	r.Unsurveyed = w.s.following() && w.s.a.GetTree() != nil && w.surveyedIn.Load() != w.s.a.GetEpoch() // read first, as it is stored last
-	r.Rejoined = f.received.Lasting() && !f.received.Unbroken() && (w.s.a.GetTree() == nil || w.onlyMembersIn.Load() == w.s.a.GetEpoch())
+	w.describeRejoining(r)
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(w.s.completeUntil(n))
 	}

@@ -126,6 +126,8 @@ type episode struct {
 	// confirmed means that the dataset is known to belong to the source's history. Until then a former
 	// owner is not exported.
 	confirmed bool
+	// pulledIn is the epoch in which a pull last succeeded.
+	pulledIn uint64
 	// diverged is set if the source reported a fork. It points to the last common GUID, or to 0 if
 	// there is none.
 	diverged *zfs.GUID

@@ -20,6 +20,8 @@ type state struct {
 	// foreign is set if another tool has taken it, and madeOn is the pool, if that had the active replica.
 	foreign bool
 	madeOn  place
+	// madeIn is the replica on that pool. A later copy there has only received the snapshot.
+	madeIn string
 	// prunedOnOwner is set once a person or a tool has destroyed it on an active replica, which then cannot send it.
 	prunedOnOwner bool
 }
@@ -124,7 +126,7 @@ func (o *oracle) stateOf(d *dataset, snap memzfs.SnapshotImage) *state {
 	if o.history.states[snap.GUID] == nil {
 		s := &state{guid: snap.GUID, version: o.versionOf(snap.Content), creation: snap.Creation, name: snap.Name}
 		if s.foreign = isToolSnapshot(snap.Name); s.foreign && d.active {
-			s.madeOn = d.place
+			s.madeOn, s.madeIn = d.place, d.replica
 		}
 		o.history.states[snap.GUID] = s
 	}

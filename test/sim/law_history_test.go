@@ -244,7 +244,7 @@ func (o *oracle) whyKept(h *holding) string {
 	case o.isUsers(h):
 		return "a user's snapshot"
 	case wasUsers: // its user has deleted it
-	case h.madeOn == h.in.place:
+	case h.madeOn == h.in.place && h.madeIn == h.in.replica:
 		return "another tool's snapshot of the active replica"
 	case len(rules) > 0:
 		return fmt.Sprint("which the rule ", rules[0], " keeps")

@@ -257,3 +257,18 @@ func TestTreeLosesItsMountsWhileItsExportWaitsForAMember(t *testing.T) {
 		45.6s lose-pool s2
 	`)
 }
+
+// The member is put aside with its parent and comes back, and the group's instant gives it a lag before it has compared.
+func TestLossOfAMemberThatIsPutAsideWithItsParent(t *testing.T) {
+	replay(t, 18002204, cluster{Shape: withWitness, Hosts: 2, LongLeases: true, ShortCertificates: true, FirstCopy: 5 * time.Second}, `
+		0s tree a s2 s1 manual
+		0s one-instant a
+		2.95s fill s1 12
+		300ms snapshot a kept
+		86s pause-writes a
+		126s off s2
+		9.85s fail-over s2
+		3.24s boot s2
+		20s wait
+	`)
+}

@@ -4244,7 +4244,7 @@ type ReplicaReport struct {
 	StreamsStopped bool `protobuf:"varint,760,opt,name=streams_stopped,json=streamsStopped,proto3" json:"streams_stopped,omitempty"`
 	// Set if the last word of the source's host was that it stops.
 	SourceStop *CleanStop `protobuf:"bytes,570,opt,name=source_stop,json=sourceStop,proto3" json:"source_stop,omitempty"`
-	// The root of a tree has not been surveyed in this epoch, so rejoined may yet become true.
+	// Rejoined may yet become true: in this epoch a former owner has not pulled, or the root of a tree has not been surveyed.
 	Unsurveyed    bool `protobuf:"varint,571,opt,name=unsurveyed,proto3" json:"unsurveyed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
