@@ -145,7 +145,7 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 			return nil
 		}
 		n.found.learn(append(servers, n.self())...) // after a change of address, ask the known members
-		if exists(filepath.Join(n.cfg.Dir, memberFile)) && n.cfg.Peers != nil && n.askLeader(ctx, r) == JoinRemoved {
+		if exists(filepath.Join(n.cfg.Dir, memberFile)) && n.cfg.Peers != nil && n.isToldRemoved(ctx, r) {
 			return n.markRemoved()
 		}
 		if err := n.joinRound(ctx, r); err != nil {
@@ -286,4 +286,11 @@ func foundersText(founders []Server) string {
 		fmt.Fprintf(&b, "%s %s\n", s.ID, s.Addr)
 	}
 	return b.String()
+}
+
+// isToldRemoved asks twice whether this server was removed. A join would undo a removal, and the leader's first answer
+// may fail or lag just after one.
+func (n *Node) isToldRemoved(ctx context.Context, r *raft.Raft) bool {
+	const pause = 200 * time.Millisecond
+	return n.askLeader(ctx, r) == JoinRemoved || loop.Sleep(ctx, pause) == nil && n.askLeader(ctx, r) == JoinRemoved
 }
