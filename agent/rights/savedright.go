@@ -6,7 +6,7 @@ import (
 	"tarn/agent/lease"
 )
 
-// worth is what a saved right means to an agent that starts.
+// worth says whether an agent that starts may use a saved right.
 type worth int
 
 const (

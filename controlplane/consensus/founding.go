@@ -288,9 +288,14 @@ func foundersText(founders []Server) string {
 	return b.String()
 }
 
-// isToldRemoved asks twice whether this server was removed. A join would undo a removal, and the leader's first answer
-// may fail or lag just after one.
+// isToldRemoved asks the leader whether this server was removed. No question leaves before the first search for an original
+// has ended. So it waits for that: otherwise the join that follows could be the first request, and undo the removal.
 func (n *Node) isToldRemoved(ctx context.Context, r *raft.Raft) bool {
-	const pause = 200 * time.Millisecond
-	return n.askLeader(ctx, r) == JoinRemoved || loop.Sleep(ctx, pause) == nil && n.askLeader(ctx, r) == JoinRemoved
+	const poll = 10 * time.Millisecond
+	for !n.own.searched.Load() {
+		if loop.Sleep(ctx, poll) != nil {
+			return false
+		}
+	}
+	return n.askLeader(ctx, r) == JoinRemoved
 }

@@ -178,7 +178,7 @@ func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 		"; start their hosts, or, if they are lost for good, delete these replicas with --force"
 }
 
-// describeRecovery returns what a share that is being recovered is waiting for.
+// describeRecovery returns the reason why a share that is being recovered is waiting.
 func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 	const deleted = "an operator, because the replica that it was reading has been deleted; "
 	source := s.fencing.GetRecoveringFrom()
