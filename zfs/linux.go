@@ -117,7 +117,7 @@ func detachMount(m mount) (busy bool, err error) {
 		err = syscall.Unmount(m.dir, syscall.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	}
 	if busy && h.file != nil {
-		go h.releaseWhenUnused()
+		h.releaseWhenUnused()
 	} else {
 		h.release()
 	}

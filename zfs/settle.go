@@ -1,14 +1,17 @@
 package zfs
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"tarn/internal/loop"
 	"tarn/internal/mounts"
 )
 
@@ -64,14 +67,27 @@ func (h mountRef) release() {
 	_ = h.file.Close() // nothing was written through it
 }
 
-// releaseWhenUnused releases the mountRef once no process uses the detached filesystem. It runs in the
-// background, and does not delay the exit of this process.
+// lingering counts the mountRefs of fenced filesystems that are still in use.
+var lingering atomic.Int64
+
+// releaseWhenUnused releases the mountRef in the background, once no process uses the detached filesystem.
 func (h mountRef) releaseWhenUnused() {
-	tick := time.Tick(letGoTick)
-	for len(deviceHolders(h.of.device)) > 0 {
-		<-tick
+	lingering.Add(1)
+	go func() {
+		defer lingering.Add(-1)
+		tick := time.Tick(letGoTick)
+		for len(deviceHolders(h.of.device)) > 0 {
+			<-tick
+		}
+		h.release()
+	}()
+}
+
+// AwaitFenced waits until the files are closed that were open when this process fenced a zfs-fuse filesystem, or until
+// ctx ends. A process calls it before it exits: a close after that hangs the daemon, as mountRef explains.
+func AwaitFenced(ctx context.Context) {
+	for lingering.Load() > 0 && loop.Sleep(ctx, letGoTick) == nil {
 	}
-	h.release()
 }
 
 // settle waits, at most settleDeadline, until the daemon has read all requests queued for a

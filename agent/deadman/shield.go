@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tarn/agent/deadman/wire"
+	"tarn/zfs"
 )
 
 // runProcess is the main function of the dead-man process. It reads orders from standard input,
@@ -22,6 +23,7 @@ func runProcess(dir string, fence func(lapse context.Context, t wire.Target, gra
 	if err := shield(); err != nil {
 		logger.Debug("dead-man runs without special protection", "err", err)
 	}
+	defer awaitFenced()
 	out := newReplies(os.Stdout)
 	defer out.close()
 	var grace atomic.Int64
@@ -30,6 +32,16 @@ func runProcess(dir string, fence func(lapse context.Context, t wire.Target, gra
 		Fence: func(lapse context.Context, t wire.Target) error { return fence(lapse, t, time.Duration(grace.Load())) },
 		Grace: func(d time.Duration) { grace.Store(int64(d)) },
 	})
+}
+
+// closePatience is how long an ending dead-man waits for programs to close their files in a fenced dataset.
+// NFS-Ganesha does that some time after it has removed the export.
+const closePatience = 10 * time.Second
+
+func awaitFenced() {
+	ctx, cancel := context.WithTimeout(context.Background(), closePatience)
+	defer cancel()
+	zfs.AwaitFenced(ctx)
 }
 
 // oomSpare is the oom_score_adj value that exempts a process from the out-of-memory killer.

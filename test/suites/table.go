@@ -12,7 +12,7 @@ const (
 	packageOfGate = "TestPackageContents|TestFreshMachine"
 
 	// The tests of test/e2e that need root or the sources, those of the suites alerts and dashboards, and those that use other people's clients.
-	e2eOfRoot    = "TestLostZoneWithATree|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade|TestUpgradeDropsSavedRights"
+	e2eOfRoot    = "TestLostZoneWithATree|TestFileIsClosedAfterTheFence|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade|TestUpgradeDropsSavedRights"
 	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestSilencedHostHidesNoShare|TestWhyCopiesAreBehind"
 	e2eOfGrafana = "TestDashboardsInGrafana"
 	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
