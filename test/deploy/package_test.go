@@ -147,6 +147,9 @@ func checkProgram(t *testing.T, path, version string) {
 			t.Errorf("%s is linked dynamically", path)
 		}
 	}
+	if file.Section(".symtab") != nil || file.Section(".gopclntab") == nil {
+		t.Errorf("%s has a symbol table, or lacks Go's table of functions", path)
+	}
 	if out := run(t, path, "--version"); !strings.HasPrefix(out, "tarn "+version+" ") {
 		t.Errorf("--version prints %q, want version %s", out, version)
 	}
