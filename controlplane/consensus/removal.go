@@ -53,6 +53,9 @@ func (n *Node) isListedElsewhere(r *raft.Raft) bool {
 	return listed && me.Addr != n.self().Addr
 }
 
+// WasRemoved reports whether the server whose data is in dir has learned of its removal.
+func WasRemoved(dir string) bool { return exists(filepath.Join(dir, removedFile)) }
+
 // markRemoved keeps this server from starting again, and returns ErrRemoved.
 func (n *Node) markRemoved() error {
 	return errors.Join(ErrRemoved, durable.Replace(filepath.Join(n.cfg.Dir, removedFile), nil))

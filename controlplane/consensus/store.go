@@ -94,7 +94,7 @@ func checkDir(dir, id string) error {
 	if have != id {
 		return fmt.Errorf("%w: directory belongs to server %s, not %s", ErrConflict, have, id)
 	}
-	if exists(filepath.Join(dir, removedFile)) {
+	if WasRemoved(dir) {
 		return ErrRemoved
 	}
 	path := filepath.Join(dir, dbFile)

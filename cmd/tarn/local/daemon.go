@@ -59,7 +59,7 @@ func (c *ControlplaneCmd) Run(ctx context.Context, a *App) error {
 		a.printProblems(install.CheckNode(cfg.Defaults()))
 	}
 	if errors.Is(err, controlplane.ErrRemoved) {
-		return command.Fail(command.ExitFailure, "%w", err).Next("`tarn setup --invite` on another server prints a token for `tarn setup --rejoin TOKEN` here")
+		return command.Fail(command.ExitFailure, "%w", err).Next(rejoinHint)
 	}
 	return err
 }
@@ -196,3 +196,5 @@ func (c *DeadmanCmd) Run(a *App) error {
 	}
 	return deadman.Run(c.Dir, log)
 }
+
+const rejoinHint = "`tarn setup --invite` on another server prints a token for `tarn setup --rejoin TOKEN` here"

@@ -148,10 +148,17 @@ func (e *examination) addDaemon(pkiDir string, nodes ...string) {
 func (e *examination) checkLocalNode(ctx context.Context) {
 	cfg, err := controlplane.LoadConfig(install.NodeFile)
 	if cfg = cfg.Defaults(); e.configLoaded(install.NodeFile, err) {
-		e.add(append(install.CheckNode(cfg), install.CheckReady(ctx, install.NodeUnit, cfg.Admin.Listen))...)
+		e.add(append(install.CheckNode(cfg), checkNodeRuns(ctx, cfg))...)
 		e.addDaemon(cfg.PKIDir, append([]string{cfg.Advertise}, cfg.Join...)...)
 		e.ports = append(e.ports, cfg.Advertise)
 	}
+}
+
+func checkNodeRuns(ctx context.Context, cfg controlplane.Config) install.Finding {
+	if controlplane.WasRemoved(cfg.DataDir) {
+		return install.Wrong("daemon", rejoinHint, "this node was removed from the cluster, so %s does not start", install.NodeUnit)
+	}
+	return install.CheckReady(ctx, install.NodeUnit, cfg.Admin.Listen)
 }
 
 func (e *examination) checkLocalAgent(ctx context.Context) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -135,6 +136,10 @@ func (d daemons) isOfAnotherAuthority(i install.Invitation) bool {
 // node has its state moved aside and joins again under a new id.
 func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitation) error {
 	ca, err := identity.LoadCA(cfg.PKIDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return command.Fail(command.ExitFailure, "%w", err).Next("copy %s and %s from the pki_dir of another node into %s, and repeat the command",
+			identity.CAFile, identity.CAKeyFile, cfg.PKIDir)
+	}
 	if err != nil {
 		return err
 	}
