@@ -14,33 +14,34 @@ import (
 	"tarn/zfs"
 )
 
-// replicaMounts are the mounts of one replica's dataset.
+// replicaMounts are the mounts of one replica's dataset, or of a guest: a dataset below it that is no replica.
 type replicaMounts struct {
-	dataset string
+	replica, dataset string
+	guest            bool
 	// home is its own mountpoint, and own the mount there, which is zero if there is none.
 	home   string
 	own    mounts.Mount
 	others []mounts.Mount
 }
 
-// mountsOfReplicas returns, by replica, the mounts of those in place and of the mounted ones below the bases.
+// mountsOfReplicas returns the mounts of the replicas in place and of the mounted ones below the bases, by id. Those of
+// guests are there by dataset.
 func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
 	all, ids := map[string]replicaMounts{}, map[string]string{}
 	for id, r := range s.records() {
 		if r.Kind == "" && r.Dataset != "" {
-			all[id], ids[r.Dataset] = replicaMounts{dataset: r.Dataset, home: r.mountpoint()}, id
+			all[id], ids[r.Dataset] = replicaMounts{replica: id, dataset: r.Dataset, home: r.mountpoint()}, id
 		}
 	}
 	for _, mount := range table {
 		name := zfs.DatasetOf(mount)
-		id := ids[name]
-		if _, belowBase := s.cfg.Bases[path.Dir(name)]; belowBase && zfs.ValidateComponent(path.Base(name)) == nil {
-			id = path.Base(name)
-		}
-		if id == "" {
+		replica, guest := s.replicaOf(ids, name)
+		if replica == "" {
 			continue
 		}
-		m := all[id]
+		key := Bind{Replica: replica, Dataset: name, Guest: guest}.key()
+		m := all[key]
+		m.replica, m.guest = replica, guest
 		if _, isBind := s.binds.saved[mount.Dir]; m.home == "" && mount.Root == "/" && !isBind {
 			m.dataset, m.home = name, mount.Dir
 		}
@@ -49,9 +50,22 @@ func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
 		} else {
 			m.others = append(m.others, mount)
 		}
-		all[id] = m
+		all[key] = m
 	}
 	return all
+}
+
+// replicaOf returns the replica that a dataset is, or whose guest it is. inPlace has the ids by dataset.
+func (s *Store) replicaOf(inPlace map[string]string, dataset string) (id string, guest bool) {
+	if _, belowBase := s.cfg.Bases[path.Dir(dataset)]; belowBase && zfs.ValidateComponent(path.Base(dataset)) == nil {
+		return path.Base(dataset), false
+	}
+	for name := dataset; name != "." && !strings.Contains(dataset, "@"); name = path.Dir(name) {
+		if inPlace[name] != "" {
+			return inPlace[name], name != dataset
+		}
+	}
+	return "", false
 }
 
 func (m replicaMounts) isMounted() bool { return m.own.ID != "" }
@@ -74,7 +88,7 @@ func (m replicaMounts) madeByHand(table mounts.Table) (all []mounts.Mount) {
 		return nil
 	}
 	for _, mount := range m.others {
-		isCopy := func(first mounts.Mount) bool { return table.CoverSame(first, mount) }
+		isCopy := func(first mounts.Mount) bool { return table.CoverSame(first, mount) && table.ParentOf(mount).Receives }
 		if !mount.IsOfEndpoint() && !isCopy(m.own) && !slices.ContainsFunc(all, isCopy) && !strings.HasSuffix(mount.Root, "//deleted") {
 			all = append(all, mount)
 		}
@@ -102,7 +116,7 @@ var (
 // mount makes the bind mount from own, the mount of its dataset. It follows no symbolic link, since clients may have
 // planted one.
 func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
-	if there, taken := table.At(b.Dir); taken && !b.isStandIn(there) {
+	if there, taken := table.At(b.Dir); taken && !b.isStandIn(there) && there.Source != b.Over {
 		return errDirReused
 	}
 	target, err := openPath(b.Dir)

@@ -28,14 +28,18 @@ const (
 	unmountTime = 20 * time.Second
 )
 
-// Bind is a bind mount of a replica.
+// Bind is a bind mount of a replica, or of a dataset below one that is unmounted with it.
 type Bind struct {
 	Replica string `json:"replica"`
 	Dataset string `json:"dataset"`
+	// Guest means that Dataset is not the replica's, but one below it.
+	Guest bool `json:"guest,omitempty"`
 	// Dir is where it is mounted. Home is the dataset's own mountpoint, and Inside the mounted directory below that.
 	Dir    string `json:"dir"`
 	Home   string `json:"home"`
 	Inside string `json:"inside"`
+	// Over is the source of a mount that was at Dir before it.
+	Over string `json:"over,omitempty"`
 	// Options are as in /etc/fstab, such as "rbind,ro,nosuid".
 	Options string `json:"options,omitempty"`
 	// InFstab means that it ends with its line there. Seen means that it has been mounted.
@@ -52,6 +56,14 @@ type Bind struct {
 
 // Source returns the path of the mounted directory.
 func (b Bind) Source() string { return path.Join(b.Home, b.Inside) }
+
+// key returns the key of its dataset in the result of mountsOfReplicas.
+func (b Bind) key() string {
+	if b.Guest {
+		return b.Dataset
+	}
+	return b.Replica
+}
 
 // has reports whether it has an option.
 func (b Bind) has(option string) bool { return slices.Contains(strings.Split(b.Options, ","), option) }

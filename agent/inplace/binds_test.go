@@ -278,3 +278,58 @@ func TestMountOfAServiceAddressIsNobodysBindMount(t *testing.T) {
 		t.Errorf("recorded: %v", got)
 	}
 }
+
+func TestBindMountThatWasJustRemovedStaysAway(t *testing.T) {
+	r := newBindRig(t)
+	removed, fenced := r.bind("", "removed"), r.bind("", "fenced")
+	r.tend(Routine)
+	must(t, unix.Unmount(removed, 0), sealExisting(fenced), unix.Unmount(fenced, 0))
+	r.unmount()
+	r.mount()
+	r.expect(removed, "open")
+	r.expect(fenced, "rw")
+	r.unmount()
+	r.tend(ForgetBinds)
+}
+
+func TestBindMountsOfUnusualPlacesComeBack(t *testing.T) {
+	r := newBindRig(t)
+	over, pool := r.out+"/over", r.out+"/pool"
+	must(t, os.Mkdir(over, 0o755), unix.Mount("partition", over, "tmpfs", 0, ""), unix.Mount(r.home, over, "", unix.MS_BIND, ""))
+	linked := r.bind("", "linked")
+	must(t, os.Symlink(r.out, r.out+"/link"), os.WriteFile(r.out+"/fstab", []byte(r.home+" "+r.out+"/link/linked none bind\n"), 0o600))
+	must(t, os.Mkdir(pool, 0o755), unix.Mount(path.Dir(r.home), pool, "", unix.MS_BIND|unix.MS_REC, ""), unix.Mount("", pool, "", unix.MS_PRIVATE|unix.MS_REC, ""))
+	r.tend(Routine)
+	r.unmount()
+	for _, b := range r.mount() {
+		if b.Error != "" {
+			t.Errorf("%+v", b)
+		}
+	}
+	for _, dir := range []string{over, linked, pool + "/media"} {
+		r.expect(dir, "rw")
+	}
+	r.unmount()
+	r.tend(ForgetBinds)
+	must(t, unix.Unmount(pool, unix.MNT_DETACH))
+}
+
+func TestBindMountOfAnExcludedDatasetComesBack(t *testing.T) {
+	r := newBindRig(t)
+	guest := *r
+	guest.dataset, guest.home = r.dataset+"/excluded", r.home+"/excluded"
+	must(t, r.engine.Create(t.Context(), guest.dataset, nil, false), r.engine.Mount(t.Context(), guest.dataset))
+	dir := guest.bind("", "export")
+	guest.unmount()
+	r.unmount()
+	guest.expect(dir, "sealed")
+	r.mount()
+	guest.mount()
+	guest.expect(dir, "rw")
+
+	must(t, r.engine.Unmount(t.Context(), guest.dataset, false)) // as a person does
+	if all := r.tend(Routine); len(all) > 0 {
+		t.Errorf("%+v remain", all)
+	}
+	guest.expect(dir, "open")
+}

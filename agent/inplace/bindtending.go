@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -31,9 +32,9 @@ func (t *tending) run(fstab []mounts.FstabLine) {
 		t.binds.leaving[t.replica] = time.Now()
 	}
 	t.followFstab(fstab)
-	for id, m := range t.mounted {
+	for _, m := range t.mounted {
 		for _, mount := range m.madeByHand(t.table) {
-			t.note(id, m, mount)
+			t.note(m, mount)
 		}
 	}
 	for _, b := range sortedBinds(t.all) {
@@ -42,20 +43,23 @@ func (t *tending) run(fstab []mounts.FstabLine) {
 }
 
 // note records a bind mount that is there. Whether it is recursive is decided once, since the mounts inside it come and go.
-func (t *tending) note(replica string, m replicaMounts, mount mounts.Mount) {
+func (t *tending) note(m replicaMounts, mount mounts.Mount) {
 	b, known := t.all[mount.Dir]
 	options := t.table.BindOptions(mount, m.own)
 	switch {
-	case !known || b.Replica != replica || b.Inside != mount.Root:
+	case !known || b.Replica != m.replica || b.Guest != m.guest || b.Inside != mount.Root:
 		if len(t.table.Inside(mount)) == 0 && t.hasReplicaBelow(path.Join(m.home, mount.Root)) {
 			options[0] = "bind" // the members are unmounted, so it is unknown whether it showed them
 		}
-		b = Bind{Replica: replica, Dataset: m.dataset, Dir: mount.Dir, Home: m.home, Inside: mount.Root, Options: strings.Join(options, ",")}
+		b = Bind{Replica: m.replica, Dataset: m.dataset, Guest: m.guest, Dir: mount.Dir, Home: m.home, Inside: mount.Root, Options: strings.Join(options, ",")}
 	case !b.InFstab && !b.Lowered && m.writable() && restrictions(b.Options) != restrictions(mount.Options): // a person has remounted it
 		if options[0] = "bind"; b.isRecursive() {
 			options[0] = "rbind"
 		}
 		b.Options = strings.Join(options, ",")
+	}
+	if under := t.table.ParentOf(mount); under.Dir == mount.Dir && !b.isStandIn(under) && under.Device != mount.Device {
+		b.Over = under.Source
 	}
 	t.all[b.Dir] = b
 }
@@ -73,43 +77,59 @@ func (t *tending) hasReplicaBelow(dir string) bool {
 func (t *tending) followFstab(fstab []mounts.FstabLine) {
 	listed := map[string]bool{}
 	for _, line := range fstab {
-		id, m := t.replicaAt(line)
-		if id == "" {
+		m := t.replicaAt(line)
+		if m.replica == "" {
 			continue
 		}
-		b, known := t.all[line.Dir]
-		b.Replica, b.Dataset, b.Dir, b.Home, b.Inside = id, m.dataset, line.Dir, m.home, path.Join("/", strings.TrimPrefix(line.Source, m.home))
+		dir := t.dirOf(line, m)
+		b, known := t.all[dir]
+		b.Replica, b.Dataset, b.Guest = m.replica, m.dataset, m.guest
+		b.Dir, b.Home, b.Inside = dir, m.home, path.Join("/", strings.TrimPrefix(line.Source, m.home))
 		b.InFstab, b.Options, b.Away = true, strings.Join(line.Options, ","), b.Away || !known && !m.has(b.Dir)
-		if listed[b.Dir] = true; known || m.has(b.Dir) || !m.writable() || t.mounts(id) {
+		if listed[b.Dir] = true; known || m.has(b.Dir) || !m.writable() || t.mounts(m.replica) {
 			t.all[b.Dir] = b // otherwise a person has unmounted it, or is about to mount it
 		}
 	}
 	for dir, b := range t.all {
 		if b.InFstab && !listed[dir] {
 			b.InFstab = false
-			if t.all[dir] = b; !t.mounted[b.Replica].has(dir) {
+			if t.all[dir] = b; !t.mounted[b.key()].has(dir) {
 				t.forget(b)
 			}
 		}
 	}
 }
 
-// replicaAt returns the replica of which a line makes a bind mount, or "".
-func (t *tending) replicaAt(line mounts.FstabLine) (id string, found replicaMounts) {
-	if !line.BindsAtBoot() {
-		return "", found
+// dirOf returns the directory of a line as the kernel names it. It follows symbolic links only to the same bind mount,
+// which is there or recorded: a client may have planted one.
+func (t *tending) dirOf(line mounts.FstabLine, m replicaMounts) string {
+	if t.all[line.Dir].Seen || m.has(line.Dir) {
+		return line.Dir
 	}
-	for other, m := range t.mounted {
+	dir, err := filepath.EvalSymlinks(line.Dir)
+	isSame := func(mount mounts.Mount) bool { return mount.Dir == dir && path.Join(m.home, mount.Root) == line.Source }
+	if b := t.all[dir]; err == nil && (b.Seen && b.Source() == line.Source || slices.ContainsFunc(m.others, isSame)) {
+		return dir
+	}
+	return line.Dir
+}
+
+// replicaAt returns the dataset of which a line makes a bind mount. It is zero for other lines.
+func (t *tending) replicaAt(line mounts.FstabLine) (found replicaMounts) {
+	if !line.BindsAtBoot() {
+		return found
+	}
+	for _, m := range t.mounted {
 		if m.home != "" && within(line.Source, m.home) && len(m.home) > len(found.home) {
-			id, found = other, m
+			found = m
 		}
 	}
 	if line.Dir == found.home || slices.ContainsFunc(t.table, func(inner mounts.Mount) bool {
 		return within(line.Source, inner.Dir) && len(inner.Dir) > len(found.home) // it is of another file system
 	}) {
-		return "", found
+		return replicaMounts{}
 	}
-	return id, found
+	return found
 }
 
 // mounts reports whether the event is the mount of a replica.
@@ -117,7 +137,7 @@ func (t *tending) mounts(replica string) bool { return t.event == Rebind && t.re
 
 // tend makes the record of one bind mount and the mount agree.
 func (t *tending) tend(b Bind) {
-	m := t.mounted[b.Replica]
+	m := t.mounted[b.key()]
 	holder, held := t.holderOf(b.Dir)
 	if holder != "" && b.Away && !b.InReplica {
 		unsealBind(b.Dir) // the dataset around it has become a replica
@@ -131,6 +151,8 @@ func (t *tending) tend(b Bind) {
 			_ = b.mount(t.table, m.own) // it is tarn's no longer, and has no record for an error
 		}
 		t.forget(b)
+	case !here && !b.Away && (holder == "" || held) && t.wasRemovedByHand(b):
+		t.forget(b)
 	case t.leaves(b.Replica) || !m.isMounted() || holder != "" && (t.leaves(holder) || !held):
 		t.markAway(b)
 	case here:
@@ -142,6 +164,13 @@ func (t *tending) tend(b Bind) {
 	case time.Since(t.binds.missing[b.Dir]) >= forgetAfter:
 		t.forget(b)
 	}
+}
+
+// wasRemovedByHand judges a bind mount that has just gone, where the delay of forgetAfter cannot: its replica is about
+// to be unmounted, or its guest has gone with it. A fence seals before it unmounts.
+func (t *tending) wasRemovedByHand(b Bind) bool {
+	undelayed := t.event == Unbind && t.replica == b.Replica || !t.mounted[b.key()].isMounted()
+	return undelayed && t.mounted[b.Replica].isMounted() && !isSealedBelowMounts(b.Dir)
 }
 
 // keep corrects a bind mount that is there.
@@ -163,7 +192,7 @@ func (t *tending) restore(b Bind, m replicaMounts, awaitsDir bool) {
 	switch err := b.mount(t.table, m.own); {
 	case errors.Is(err, errDirGone) && awaitsDir:
 		t.markAway(b)
-	case errors.Is(err, errDirReused), errors.Is(err, errDirGone) && !b.InFstab:
+	case (errors.Is(err, errDirReused) || errors.Is(err, errDirGone)) && !b.InFstab:
 		t.forget(b)
 	case err != nil:
 		if t.markAway(b); errors.Is(err, errHidesFiles) {
@@ -214,7 +243,7 @@ func (t *tending) holderOf(dir string) (replica string, mounted bool) {
 	innermost := ""
 	holds := func(outer string) bool { return outer != dir && len(outer) > len(innermost) && within(dir, outer) }
 	for id, m := range t.mounted {
-		if holds(m.home) {
+		if holds(m.home) && !m.guest {
 			innermost, replica, mounted = m.home, id, m.isMounted()
 		}
 	}
@@ -229,7 +258,7 @@ func (t *tending) holderOf(dir string) (replica string, mounted bool) {
 // unmountHeld unmounts the bind mounts that lie in the event's replica, and would keep that from being unmounted.
 func (t *tending) unmountHeld() {
 	for _, b := range slices.Backward(sortedBinds(t.all)) {
-		if holder, _ := t.holderOf(b.Dir); holder == t.replica && t.mounted[b.Replica].isVisibleAt(t.table, b.Dir) {
+		if holder, _ := t.holderOf(b.Dir); holder == t.replica && t.mounted[b.key()].isVisibleAt(t.table, b.Dir) {
 			_ = unix.Unmount(b.Dir, unix.UMOUNT_NOFOLLOW) // the unmount of the dataset reports a failure
 			t.reread()
 		}

@@ -26,15 +26,9 @@ func Seal(dir string, sealed bool) error {
 // sealBelowMounts sets or clears the immutable flag of the directory or file that the mounts at a path cover. It opens
 // that with the further flags.
 func sealBelowMounts(dir string, further int, sealed bool) error {
-	// A copy of the parent's mount has nothing mounted on it.
-	parent, err := unix.OpenTree(unix.AT_FDCWD, path.Dir(dir), unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	below, err := openBelowMounts(dir, further)
 	if err != nil {
-		return &os.PathError{Op: "open_tree", Path: path.Dir(dir), Err: err}
-	}
-	defer unix.Close(parent)
-	below, err := unix.Openat(parent, path.Base(dir), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC|further, 0)
-	if err != nil {
-		return &os.PathError{Op: "open", Path: dir, Err: err}
+		return err
 	}
 	defer unix.Close(below)
 	flags, err := unix.IoctlGetUint32(below, unix.FS_IOC_GETFLAGS)
@@ -45,6 +39,31 @@ func sealBelowMounts(dir string, further int, sealed bool) error {
 		return &os.PathError{Op: "chattr", Path: dir, Err: err}
 	}
 	return nil
+}
+
+// isSealedBelowMounts is false if the flag cannot be read.
+func isSealedBelowMounts(dir string) bool {
+	below, err := openBelowMounts(dir, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(below)
+	flags, err := unix.IoctlGetUint32(below, unix.FS_IOC_GETFLAGS)
+	return err == nil && flags&fsImmutable != 0
+}
+
+func openBelowMounts(dir string, further int) (int, error) {
+	// A copy of the parent's mount has nothing mounted on it.
+	parent, err := unix.OpenTree(unix.AT_FDCWD, path.Dir(dir), unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return -1, &os.PathError{Op: "open_tree", Path: path.Dir(dir), Err: err}
+	}
+	defer unix.Close(parent)
+	below, err := unix.Openat(parent, path.Base(dir), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC|further, 0)
+	if err != nil {
+		return -1, &os.PathError{Op: "open", Path: dir, Err: err}
+	}
+	return below, nil
 }
 
 // makeDirs is os.MkdirAll with the mode 755 whatever the umask, so that users can reach the mount.

@@ -33,7 +33,9 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
 	if a.kind == doExport {
-		w.tellBinds(ctx, inplace.Rebind) // also after an unmount that was given up
+		if w.s.export == nil || !w.s.export.active { // an unmount may have been given up
+			w.tellBinds(ctx, inplace.Rebind)
+		}
 		if err := w.awaitTreeForExport(ctx); err != nil {
 			return err
 		}
