@@ -92,6 +92,12 @@ func TestNoDamageIsSilent(t *testing.T) {
 		clear(half[at+page/2 : at+page])
 		try(fmt.Sprint("half a page zeroed at ", at), half)
 		try(fmt.Sprint("cut at ", at), good[:at])
+		const firstOffset = 16 + 4 // of the first element in a leaf page
+		far := bytes.Clone(good)
+		far[at+firstOffset+3] ^= 0x10
+		if at >= 2*page {
+			try(fmt.Sprint("an offset spoiled at ", at), far)
+		}
 	}
 	t.Logf("%d pages: refused %d times, harmless %d times", len(good)/page, refused, harmless)
 	if refused < 10 {

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -154,6 +155,7 @@ func checkPages(tx *bbolt.Tx, size int64) (err error) {
 	if tx.Size() > size {
 		return fmt.Errorf("file has %d bytes, %d are in use", size, tx.Size())
 	}
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a wrong offset points beyond the mapped file
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("read pages: %v", p)
