@@ -60,6 +60,8 @@ type Input struct {
 	Exported func(zfs.Dataset) *tarnv1.ForeignExport
 	// Joins is called for each dataset that is to become a member. It may be nil.
 	Joins func(zfs.Dataset)
+	// Unmarked is called for each dataset that is a member only by its name. It may be nil.
+	Unmarked func(zfs.Dataset)
 	// HasFiles reports whether a container has files, or may have. It may be nil.
 	HasFiles func(zfs.Dataset) bool
 	// Uncopied is called for each excluded dataset and each volume. It may be nil.
@@ -124,7 +126,9 @@ func (s *surveyor) visit(d zfs.Dataset) {
 	name, inside := strings.CutPrefix(d.Name, s.Root+"/")
 	member, waiting := s.Members[inventory.HeldBy(d, s.Base)].Assignment, s.byName[d.Name]
 	if member == nil && !leaves(waiting) {
-		member = waiting
+		if member = waiting; member != nil && s.Unmarked != nil {
+			s.Unmarked(d)
+		}
 	}
 	switch {
 	case d.Name == s.Root && !s.Tree.GetContainer():

@@ -153,3 +153,15 @@ func TestFilesInAContainerAreAProblemUntilTheyAreGivenUp(t *testing.T) {
 		t.Errorf("want one obstacle for p/t/full, and its child as a member: %v", got)
 	}
 }
+
+func TestNamesakeOfAMemberIsNamed(t *testing.T) {
+	in := input(mounted("p/t/copied", of("r1")), mounted("p/t/namesake"))
+	for id, name := range map[string]string{"r1": "copied", "r2": "namesake"} {
+		in.Members[id] = Member{Assignment: &tarnv1.Assignment{ReplicaId: id, MemberName: name, Dataset: "p/t/" + name}}
+	}
+	var unmarked []string
+	in.Unmarked = func(d zfs.Dataset) { unmarked = append(unmarked, d.Name) }
+	if Survey(in); !slices.Equal(unmarked, []string{"p/t/namesake"}) {
+		t.Errorf("unmarked are %v", unmarked)
+	}
+}

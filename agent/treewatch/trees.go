@@ -243,14 +243,16 @@ func (t *Trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 	if t.last[id].state == now {
 		return nil
 	}
+	namesake := false // the new owner has a member with the name of a dataset that never was copied
+	in.Unmarked = func(zfs.Dataset) { namesake = true }
 	survey, unseen, err := t.survey(ctx, in, false)
 	if err != nil {
 		return err
 	}
-	if len(unseen) == 0 { // a member whose first copy has yet to arrive is an obstacle until then
+	if len(unseen) == 0 && !namesake { // a member whose first copy has yet to arrive is an obstacle until then
 		t.last[id] = lastSurvey{state: now}
 	}
-	worker.SeeOnlyMembers(survey.GetFoundCount() == 0 && len(survey.GetObstacles()) == 0, group.GetEpoch())
+	worker.SeeOnlyMembers(!namesake && survey.GetFoundCount() == 0 && len(survey.GetObstacles()) == 0, group.GetEpoch())
 	return nil
 }
 
