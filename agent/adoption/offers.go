@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/agent/inventory"
@@ -67,6 +68,16 @@ func OfferFits(o *tarnv1.Offer, raw, poolKey bool) bool {
 	return o.GetRaw() == raw && (o.GetEncrypted() || !poolKey)
 }
 
+// Bases returns the snapshots from which an offer may continue as the copy of a source. The source's name lacks its pool.
+// Datasets that were received from one template have old snapshots in common, so under another name only the newer
+// half counts.
+func Bases(o *tarnv1.Offer, source string) []uint64 {
+	if path.Base(o.GetFormerDataset()) == path.Base(source) {
+		return o.GetGuids()
+	}
+	return o.GetGuids()[:(len(o.GetGuids())+1)/2]
+}
+
 // PlanOffers finds the offer of each source dataset. versions are those of the sources, by name.
 func PlanOffers(q *tarnv1.OfferPlanQuestion, sources []zfs.Dataset, versions map[string][]zfs.Version) *tarnv1.OfferPlan {
 	plan, used, having := &tarnv1.OfferPlan{Continued: map[string]string{}}, map[*tarnv1.Offer]bool{}, map[zfs.GUID][]*tarnv1.Offer{}
@@ -77,8 +88,10 @@ func PlanOffers(q *tarnv1.OfferPlanQuestion, sources []zfs.Dataset, versions map
 	}
 	for _, d := range sources {
 		var related []*tarnv1.Offer
+		_, name, _ := strings.Cut(d.Name, "/")
 		for _, v := range slices.Backward(versions[d.Name]) {
-			related = append(related, having[v.GUID]...)
+			isOther := func(o *tarnv1.Offer) bool { return !slices.Contains(Bases(o, name), uint64(v.GUID)) }
+			related = append(related, slices.DeleteFunc(slices.Clone(having[v.GUID]), isOther)...)
 		}
 		raw := hasOwnKey(d) || d.Encrypted && q.GetSource().GetBackup()
 		i := slices.IndexFunc(related, func(o *tarnv1.Offer) bool { return !used[o] && OfferFits(o, raw, q.GetSource().GetPoolKey()) })

@@ -47,7 +47,7 @@ func (w *Worker) relatedOffer(ctx context.Context, offers []adoption.Offer) (ado
 	var guids []zfs.GUID
 	having := map[zfs.GUID]adoption.Offer{}
 	for _, o := range offers {
-		for _, guid := range o.GetGuids() {
+		for _, guid := range adoption.Bases(o.Offer, w.s.a.GetLabel().GetDataset()) {
 			guids, having[zfs.GUID(guid)] = append(guids, zfs.GUID(guid)), o
 		}
 	}

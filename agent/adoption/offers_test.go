@@ -1,0 +1,24 @@
+package adoption
+
+import (
+	"maps"
+	"testing"
+
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+func TestOfferIsNotTakenForASiblingOfItsSource(t *testing.T) {
+	const template, lastYear, today = 1, 2, 3
+	sources := []zfs.Dataset{{Name: "tank/k/a"}, {Name: "tank/k/b"}}
+	for _, c := range []struct {
+		offer string
+		ofB   zfs.GUID
+	}{{"box/old-b", today}, {"box/k/b", template}} {
+		q := &tarnv1.OfferPlanQuestion{Offers: []*tarnv1.Offer{{FormerDataset: c.offer, Guids: []uint64{today, lastYear, template}}}}
+		plan := PlanOffers(q, sources, map[string][]zfs.Version{"tank/k/a": {{GUID: template}}, "tank/k/b": {{GUID: c.ofB}}})
+		if !maps.Equal(plan.GetContinued(), map[string]string{"tank/k/b": c.offer}) {
+			t.Errorf("%s: %v", c.offer, plan)
+		}
+	}
+}
