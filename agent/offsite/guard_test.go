@@ -266,3 +266,16 @@ func TestHomeCannotDisguiseACopy(t *testing.T) {
 		t.Errorf("the agent gets %v, and %d copies count as stopped", got, len(b.ledger.Stopped()))
 	}
 }
+
+func TestCopyWhoseDeletionFailsStaysInTheLedger(t *testing.T) {
+	b := newBox(t, t.TempDir())
+	b.hear(0, secondary("90d:1d"))
+	b.hear(0, deletion())
+	b.cfg.Report = func(string) *tarnv1.ReplicaReport { return &tarnv1.ReplicaReport{Error: &tarnv1.ReplicaError{}} }
+	if b.hear(hold, deletion()) == nil {
+		t.Fatal("the deletion is not due")
+	}
+	if b.Admit(b.now, nil, nil); b.ledger.Replicas["r"] == nil || b.ledger.Replicas["r"].Left.IsZero() {
+		t.Errorf("%+v", b.ledger)
+	}
+}

@@ -57,7 +57,7 @@ type Entry struct {
 	Heads []Head `json:"heads,omitempty"`
 	// Backup names the newest backup that knows the replica as complete.
 	Backup string `json:"backup,omitempty"`
-	// Destroyed means that its deletion is being carried out.
+	// Destroyed means that its deletion is being carried out, and has not failed.
 	Destroyed bool `json:"destroyed,omitempty"`
 	// Label is an encoded tarnv1.CopyLabel.
 	Label []byte `json:"label,omitempty"`

@@ -133,21 +133,25 @@ func isAhead(c *tarnv1.StoredCopy) bool {
 	return c.GetAtMoment() != nil && c.GetNewestAt().AsTime().After(c.GetAtMoment().GetTakenAt().AsTime())
 }
 
-// betterFirst orders copies: no divergent one before another, then those that home still updates, and then the newer.
-// The copy of a group is as new as its newest member on that pool.
+// betterFirst orders copies: no divergent one before another, then no former member, then the newer, and then those that
+// home still updates. The copy of a group is as new as its newest member on that pool. A pool can have two copies of a
+// share, if a deleted one has stayed; a restored home may know only that.
 func betterFirst(all []*tarnv1.StoredCopy) func(a, b *tarnv1.StoredCopy) int {
 	whole := func(c *tarnv1.StoredCopy) string { return c.GetLabel().GetGroupId() + " " + poolOfCopy(c) }
-	groups := map[string]int64{}
+	share := func(c *tarnv1.StoredCopy) string { return c.GetShareId() + " " + poolOfCopy(c) }
+	groups, updated := map[string]int64{}, map[string]bool{}
 	for _, c := range all {
 		groups[whole(c)] = max(groups[whole(c)], c.GetNewestAt().GetSeconds())
+		updated[share(c)] = updated[share(c)] || !c.GetDivergent() && c.GetLeftAt() == nil
 	}
 	rank := func(c *tarnv1.StoredCopy) []int64 {
-		newest := c.GetNewestAt().GetSeconds()
+		own, left := c.GetNewestAt().GetSeconds(), c.GetLeftAt() != nil
+		newest := own
 		if c.GetLabel().GetTree() != nil {
 			newest = groups[whole(c)]
 		}
 		flag := map[bool]int64{true: 1}
-		return []int64{flag[c.GetDivergent()], flag[isMemberCopy(c) && c.GetLeftAt() != nil], -newest, flag[c.GetLeftAt() != nil]}
+		return []int64{flag[c.GetDivergent()], flag[isMemberCopy(c) && left && !updated[share(c)]], -newest, -own, flag[left]}
 	}
 	return func(a, b *tarnv1.StoredCopy) int { return slices.Compare(rank(a), rank(b)) }
 }

@@ -391,3 +391,24 @@ func TestSpecThatAnOlderHostLacksIsNamed(t *testing.T) {
 		t.Errorf("the verdict is %v of %v", recovery.Verdict(plan), plan)
 	}
 }
+
+// A deleted copy stays if it has snapshots from before `tarn offsite take`, and a restored home may know only that one.
+func TestPlanPrefersTheNewerOfTwoCopiesOnAPool(t *testing.T) {
+	s := newSite(t)
+	s.labelled, s.offsite = true, true
+	s.disk = []dataset{{name: "data", states: []int{1}}, {name: "data/a", states: []int{2}}, {name: "data", states: []int{1, 7}}, {name: "data/a", states: []int{2, 8}}}
+	for _, homeKnowsTheOld := range []bool{false, true} {
+		s.edit = func(c *tarnv1.StoredCopy) {
+			if c.GetStates() == 1 {
+				return
+			}
+			c.Dataset, c.Guid, c.ReplicaId = c.GetDataset()+"-new", c.GetGuid()+1, idOf("new copy of "+c.GetName())
+			if homeKnowsTheOld {
+				c.LeftAt = hour(9)
+			}
+		}
+		if got := s.account(ask("data", 0)); !strings.HasPrefix(got, "NEW tank/b@7 tank/b/a@8 |") {
+			t.Errorf("home knows the old copy: %t: %s", homeKnowsTheOld, got)
+		}
+	}
+}
