@@ -24,7 +24,8 @@ type Server struct {
 func Read(config export.KernelConfig) (s Server, err error) {
 	s.Exports, s.Unread = export.ForeignEntries(config)
 	s.Fstab = mounts.ReadFstab(mounts.FstabFile)
-	s.Mounts, err = mounts.Current()
+	table, err := mounts.Current()
+	s.Mounts = table.WithHostOptions()
 	return s, err
 }
 

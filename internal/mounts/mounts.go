@@ -3,8 +3,10 @@
 package mounts
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -40,6 +42,26 @@ func Read() (Table, error) {
 		return nil, fmt.Errorf("list mounts: %w", err)
 	}
 	return Parse(string(text)), nil
+}
+
+// WithHostOptions returns the table with the options that its mounts have for process 1, as far as that has them and
+// shows them. Mounts propagate to the namespace of a service, but changes of their options do not.
+func (t Table) WithHostOptions() Table {
+	text, _ := os.ReadFile("/proc/1/mountinfo")
+	return t.withOptionsOf(Parse(string(text)))
+}
+
+func (t Table) withOptionsOf(other Table) Table {
+	key := func(m Mount) [3]string { return [3]string{m.Device, m.Root, m.Dir} }
+	options := map[[3]string]string{}
+	for _, m := range other {
+		options[key(m)] = m.Options
+	}
+	t = slices.Clone(t)
+	for i, m := range t {
+		t[i].Options = cmp.Or(options[key(m)], m.Options)
+	}
+	return t
 }
 
 // Parse reads the text of mountinfo, and leaves out lines that it does not understand.

@@ -32,3 +32,11 @@ func FuzzAt(f *testing.F) {
 		}
 	})
 }
+
+func TestOptionsOfTheHostReplaceStaleOnes(t *testing.T) {
+	own := Parse("7 1 0:40 / /export/pub rw - zfs tank/pub rw\n8 1 0:41 / /private rw - zfs tank/dev rw\n")
+	got := own.withOptionsOf(Parse("3 1 0:40 / /export/pub ro - zfs tank/pub rw\n4 1 0:50 / /private ro - tmpfs none rw\n"))
+	if got[0].Options != "ro" || got[1].Options != "rw" || own[0].Options != "rw" {
+		t.Errorf("%+v from %+v", got, own)
+	}
+}
