@@ -41,7 +41,7 @@ func (tx *txn) ownKeep(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.SetReplicaK
 // spreadKeep passes a change of ofGroup's policy on to the replica r of a member, unless that has its own.
 func (tx *txn) spreadKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica, c *raftv1.SetReplicaKeep) *Error {
 	if tx.s.minVersion < Version14 || !KeepsApart(r, ofGroup) {
-		_, err := tx.changeKeep(m, r, &tarnv1.Replica{Keep: c.GetKeep()}, c.GetNow())
+		_, err := tx.changeKeep(m, r, &tarnv1.Replica{Keep: c.GetKeep()}, c.GetNow() && !HasOwnPolicy(m))
 		return err
 	}
 	if !r.GetOwnKeep() && r.GetKeep() != "" { // the group may now get the same policy, and then another

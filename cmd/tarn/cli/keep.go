@@ -52,7 +52,7 @@ func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, fla
 	if err != nil {
 		return nil, err
 	}
-	a.printUnaffectedBeside(s, r)
+	a.printMembersBeside(s, r, req.GetKeep())
 	var loss historyLoss
 	loss.add(ctx, a, s.GetId(), cmp.Or(policy, extraspec.KeepText(s, nil)), r.GetId())
 	if err := a.confirmLoss(ctx, loss, flags); err != nil {

@@ -74,16 +74,20 @@ func printMemberPolicies(w io.Writer, group *tarnv1.Share) {
 	}
 }
 
-// printUnaffectedBeside names the members that do not follow a new policy of their group's replica r.
-func (a *app) printUnaffectedBeside(group *tarnv1.Share, r *tarnv1.Replica) {
+// printMembersBeside says what a new policy of their group's replica r means to the members that have their own. policy
+// is "" if r is to follow its share.
+func (a *app) printMembersBeside(group *tarnv1.Share, r *tarnv1.Replica, policy string) {
 	for _, h := range group.GetHistories() {
 		for _, p := range h.GetMemberPolicies() {
-			switch {
-			case h.GetReplicaId() != r.GetId() || !p.GetOfReplica():
+			switch name, place := command.Printable(p.GetName()), display.PlaceAmong(h, group.GetHistories()); {
+			case h.GetReplicaId() != r.GetId() || !p.GetOfReplica() && policy == "":
+			case !p.GetOfReplica():
+				fmt.Fprintf(a.stderr, "on %s this replaces the own policy of %s; `tarn replica set %s --keep %s` brings that back within a day\n",
+					place, name, shellWord(name+"/"+place), cmp.Or(p.GetKeep(), "none"))
 			case p.GetReplaceable():
-				fmt.Fprintf(a.stderr, "%s loses its own policy %s, since not all control-plane nodes are upgraded\n", command.Printable(p.GetName()), keepText(p.GetKeep()))
+				fmt.Fprintf(a.stderr, "%s loses its own policy %s, since not all control-plane nodes are upgraded\n", name, keepText(p.GetKeep()))
 			default:
-				a.printOwnOfReplica(p, display.PlaceAmong(h, group.GetHistories()))
+				a.printOwnOfReplica(p, place)
 			}
 		}
 	}
