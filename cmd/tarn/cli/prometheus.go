@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"net/url"
 
+	"github.com/google/uuid"
+
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type prometheusCmd struct {
 	TokenFile string `help:"Path of Prometheus' token on its machine. The authority's certificate is expected in FILE.ca.pem." default:"/etc/prometheus/tarn.token" placeholder:"FILE"`
-	Cluster   string `help:"Value of the label cluster, by which alerts and dashboards tell clusters apart. By default the last eight characters of the cluster's id." placeholder:"NAME"`
+	Cluster   string `help:"Value of the label cluster, by which alerts and dashboards tell clusters apart: give each another. By default the cluster's id, or the last eight characters of a UUID." placeholder:"NAME"`
 }
 
 const scrapeHeader = `# Create the token and the certificate, and let Prometheus read them:
@@ -59,5 +61,8 @@ func (c *prometheusCmd) clusterName(ctx context.Context, api *client.Client) (st
 	}
 	status, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
 	id := status.GetClusterId()
-	return id[max(0, len(id)-8):], err
+	if uuid.Validate(id) == nil {
+		id = id[len(id)-8:]
+	}
+	return id, err
 }
