@@ -91,13 +91,14 @@ func TestUpgrade(t *testing.T) {
 	s.step("takeover", s.takeoverAfterShutdown)
 }
 
+const unmountAll = "for dir in /mnt/*; do ! mountpoint -q $dir || umount -R $dir; done"
+
 // onlyUpgradeDue holds if the only problem is the one that an upgraded leader has with an old node.
 const onlyUpgradeDue = "tarn check | grep 'WARNING - the cluster stays at command version.* warning=1;'"
 
 // takeoverFromLastRelease moves the writers of the service addresses to the upgraded s2. Then s1 returns with the last
 // release, and gets the shares back.
 func (s *site) takeoverFromLastRelease() {
-	const unmountAll = "for dir in /mnt/*; do ! mountpoint -q $dir || umount -R $dir; done"
 	s.setHandlesOnLoss("keep") // the last release announces no clean stop, so the clients would get stale handles
 	s.sh(client, unmountAll)
 	s.sh(s2, printKey+" | zfs load-key tank/srv/ann")

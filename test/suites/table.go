@@ -95,6 +95,7 @@ var suites = []suite{
 	servers("debian12", "TestDebian12"),
 	servers("debian13", "TestDebian13"),
 	servers("backports", "TestBackports"),
+	servers("raidz", "TestFileServerKeepsAllInAnUpgrade"),
 	servers("pools", "TestPools"),
 	servers("backup", "TestBackup"),
 	servers("years", "TestYears"),
