@@ -42,5 +42,6 @@ func (tx *txn) noteDeparture(group, m *tarnv1.Share) *tarnv1.Share {
 	next := changeShare(group)
 	next.Stays = newestStays(append(next.Stays, Stays(m)...))
 	next.Stays[len(next.Stays)-1].UntilSeconds = tx.now.GetSeconds()
+	tx.notePolicy(next, m)
 	return tx.saveShare(group, next)
 }

@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -62,6 +63,28 @@ func (tx *txn) inheritKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica) {
 	if own := tx.s.Beside(m, former); former.GetShareId() == ofGroup.GetShareId() && KeepsApart(own, former) {
 		r.Keep, r.OwnKeep = own.GetKeep(), own.GetKeep() != ""
 	}
+}
+
+// maxFormerPolicies limits Share.former_member_policies.
+const maxFormerPolicies = 1000
+
+// notePolicy records in a changed group the own policy that a leaving member has on its owner. Its dataset may return with
+// the history that the group's policy would destroy.
+func (tx *txn) notePolicy(group, m *tarnv1.Share) {
+	if tx.s.minVersion < Version14 {
+		return
+	}
+	policies := map[string]string{}
+	maps.Copy(policies, group.GetFormerMemberPolicies())
+	delete(policies, m.GetMemberName())
+	if owner, _ := tx.owner(m); (owner.GetOwnKeep() || HasOwnPolicy(m)) && len(policies) < maxFormerPolicies {
+		policy := extraspec.KeepText(m, nil)
+		if owner.GetOwnKeep() {
+			policy = owner.GetKeep()
+		}
+		policies[m.GetMemberName()] = cmp.Or(policy, extraspec.KeepNone)
+	}
+	group.FormerMemberPolicies = policies
 }
 
 // recoverPolicy gives a member the own tarn:keep that the label of its copy has, if any.

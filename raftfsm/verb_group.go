@@ -96,6 +96,9 @@ func (tx *txn) newMember(group *tarnv1.Share, d *tarnv1.TreeDataset) *tarnv1.Sha
 	if !group.GetTree().GetOwnPaths() {
 		s.Path = d.GetPath()
 	}
+	if policy, had := group.GetFormerMemberPolicies()[d.GetName()]; had {
+		s.ExtraSpecs, s.OwnSpecKeys = map[string]string{extraspec.KeepKey: policy}, []string{extraspec.KeepKey}
+	}
 	followSpecs(s, group, d.GetEncrypted())
 	return s
 }

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,6 +62,22 @@ func TestMemberKeepsItsOwnPolicy(t *testing.T) {
 	w.expectPolicies("c", "60d:1d 60d:1d")
 	w.keepOn(w.group(), "c", "90d:1d")
 	w.expectPolicies("c", "90d:1d 90d:1d")
+}
+
+func TestMemberThatReturnsHasItsOwnPolicyAgain(t *testing.T) {
+	w := groupWorld(t, "m", "n")
+	w.must(specsCommand(w.member(0), map[string]string{extraspec.KeepKey: "10y:1mo"}))
+	w.must(specsCommand(w.group(), map[string]string{extraspec.KeepKey: "30d:1d"}))
+	former := w.member(0).GetId()
+	w.must(&raftv1.Command{Verb: &raftv1.Command_ChangeGroup{ChangeGroup: &raftv1.ChangeGroup{GroupId: "s", Epoch: 1, Departed: []string{former}}}})
+	w.run(time.Minute)
+	w.hosts["a"].fresh = []string{simRoot + "/m"}
+	w.run(time.Minute)
+	members := w.fsm.View().MembersOf(w.group())
+	i := slices.IndexFunc(members, func(m *tarnv1.Share) bool { return m.GetMemberName() == "m" })
+	if i < 0 || members[i].GetId() == former || !raftfsm.HasOwnPolicy(members[i]) || extraspec.KeepText(members[i], nil) != "10y:1mo" {
+		t.Errorf("the members are %v", members)
+	}
 }
 
 func TestMembersPolicyOutlastsTheUpgrade(t *testing.T) {

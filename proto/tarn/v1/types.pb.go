@@ -2399,8 +2399,10 @@ type Share struct {
 	FirstZone string `protobuf:"bytes,490,opt,name=first_zone,json=firstZone,proto3" json:"first_zone,omitempty"`
 	// The access_revision at which the share ceased to be readable. A copy that has not applied it may still serve.
 	ReadableUntil uint64 `protobuf:"varint,491,opt,name=readable_until,json=readableUntil,proto3" json:"readable_until,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Stored only, for a group: the own retention policies of its former members, by their names.
+	FormerMemberPolicies map[string]string `protobuf:"bytes,710,rep,name=former_member_policies,json=formerMemberPolicies,proto3" json:"former_member_policies,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Share) Reset() {
@@ -2844,6 +2846,13 @@ func (x *Share) GetReadableUntil() uint64 {
 		return x.ReadableUntil
 	}
 	return 0
+}
+
+func (x *Share) GetFormerMemberPolicies() map[string]string {
+	if x != nil {
+		return x.FormerMemberPolicies
+	}
+	return nil
 }
 
 // The part of a ReplicateDatasetRequest that follows the adoption, with the choices of its plan.
@@ -13068,7 +13077,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x15\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x16\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -13140,11 +13149,15 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12\x1e\n" +
 	"\n" +
 	"first_zone\x18\xea\x03 \x01(\tR\tfirstZone\x12&\n" +
-	"\x0ereadable_until\x18\xeb\x03 \x01(\x04R\rreadableUntil\x1a;\n" +
+	"\x0ereadable_until\x18\xeb\x03 \x01(\x04R\rreadableUntil\x12_\n" +
+	"\x16former_member_policies\x18\xc6\x05 \x03(\v2(.tarn.v1.Share.FormerMemberPoliciesEntryR\x14formerMemberPolicies\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aG\n" +
+	"\x19FormerMemberPoliciesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x88\x02\n" +
 	"\n" +
@@ -14499,7 +14512,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -14639,41 +14652,42 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	nil,                           // 135: tarn.v1.ShareType.ExtraSpecsEntry
 	nil,                           // 136: tarn.v1.Share.MetadataEntry
 	nil,                           // 137: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 138: tarn.v1.Replica.MetadataEntry
-	nil,                           // 139: tarn.v1.OfferPlan.ContinuedEntry
-	nil,                           // 140: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 141: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 142: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 143: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 144: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 145: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 146: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 147: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 148: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 149: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 150: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 151: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 152: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 153: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 154: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 155: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 156: tarn.v1.PlannedMove
+	nil,                           // 138: tarn.v1.Share.FormerMemberPoliciesEntry
+	nil,                           // 139: tarn.v1.Replica.MetadataEntry
+	nil,                           // 140: tarn.v1.OfferPlan.ContinuedEntry
+	nil,                           // 141: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 142: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 143: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 144: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 145: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 146: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 147: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 148: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 149: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 150: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 151: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 152: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 153: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 154: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 155: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 156: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 157: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
 	135, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	152, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	152, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	153, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	153, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
 	136, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	153, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	152, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	152, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	153, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	153, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	45,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
 	137, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	53,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
 	53,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	152, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	153, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	77,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -14684,238 +14698,239 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	36,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	110, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	113, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	152, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	153, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	35,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	124, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	154, // 27: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
-	37,  // 28: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 29: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	152, // 30: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	41,  // 31: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	56,  // 32: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	40,  // 33: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
-	152, // 34: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	42,  // 35: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	152, // 36: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 37: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 38: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 39: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	152, // 40: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 41: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 42: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 43: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	51,  // 44: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	52,  // 45: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	152, // 46: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	50,  // 47: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	48,  // 48: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	47,  // 49: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	152, // 50: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	46,  // 51: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	49,  // 52: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	26,  // 53: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	120, // 54: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	133, // 55: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	152, // 56: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	68,  // 57: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	152, // 58: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	152, // 59: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	152, // 60: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	51,  // 61: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	47,  // 62: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 63: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	152, // 64: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 65: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 66: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	23,  // 67: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	152, // 68: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	152, // 69: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	153, // 70: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	152, // 71: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	153, // 72: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	54,  // 73: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	152, // 74: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	153, // 75: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	152, // 76: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	52,  // 77: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	67,  // 78: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	53,  // 79: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
-	0,   // 80: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 81: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	152, // 82: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	152, // 83: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	152, // 84: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	138, // 85: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	77,  // 86: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	82,  // 87: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	152, // 88: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	60,  // 89: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	67,  // 90: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	58,  // 91: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	109, // 92: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	152, // 93: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	57,  // 94: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	118, // 95: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	56,  // 96: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	128, // 97: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	130, // 98: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	131, // 99: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	132, // 100: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	119, // 101: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	12,  // 102: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	152, // 103: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 104: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 105: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	152, // 106: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	152, // 107: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	153, // 108: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	59,  // 109: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	20,  // 110: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	152, // 111: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	60,  // 112: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	13,  // 113: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	41,  // 114: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	116, // 115: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	31,  // 116: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	153, // 117: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	153, // 118: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	14,  // 119: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	152, // 120: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	62,  // 121: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	152, // 122: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	63,  // 123: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	153, // 124: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	153, // 125: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	152, // 126: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	152, // 127: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
-	15,  // 128: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	152, // 129: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	64,  // 130: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	152, // 131: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	65,  // 132: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	152, // 133: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	152, // 134: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	68,  // 135: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	16,  // 136: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	152, // 137: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	67,  // 138: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	70,  // 139: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	152, // 140: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	152, // 141: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	152, // 142: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	115, // 143: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	155, // 144: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	72,  // 145: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
-	73,  // 146: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
-	74,  // 147: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
-	139, // 148: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
-	152, // 149: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	152, // 150: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	152, // 151: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 152: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	140, // 153: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	152, // 154: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	152, // 155: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	152, // 156: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 157: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 158: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 159: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	152, // 160: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	152, // 161: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 162: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	141, // 163: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	152, // 164: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	152, // 165: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 166: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	142, // 167: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	152, // 168: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	88,  // 169: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 170: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 171: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 172: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	152, // 173: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	152, // 174: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	143, // 175: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	68,  // 176: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	152, // 177: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 178: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	152, // 179: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	83,  // 180: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	152, // 181: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	87,  // 182: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	86,  // 183: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	156, // 184: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	152, // 185: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	128, // 186: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	85,  // 187: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 188: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	144, // 189: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	89,  // 190: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
-	90,  // 191: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
-	152, // 192: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	145, // 193: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	152, // 194: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	152, // 195: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	95,  // 196: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	96,  // 197: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	146, // 198: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	153, // 199: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	153, // 200: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 201: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	153, // 202: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	52,  // 203: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	85,  // 204: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	102, // 205: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	147, // 206: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	152, // 207: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	152, // 208: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	152, // 209: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	152, // 210: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	153, // 211: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	152, // 212: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 213: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	152, // 214: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	152, // 215: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	152, // 216: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 217: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	111, // 218: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 219: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	152, // 220: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 221: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	52,  // 222: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 223: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 224: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	152, // 225: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	114, // 226: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	148, // 227: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	117, // 228: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	149, // 229: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	114, // 230: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	116, // 231: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	153, // 232: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	152, // 233: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	119, // 234: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	152, // 235: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	113, // 236: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	150, // 237: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 238: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	152, // 239: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	151, // 240: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	126, // 241: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	120, // 242: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	152, // 243: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 244: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	152, // 245: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	152, // 246: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	152, // 247: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	153, // 248: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 249: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	53,  // 250: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	251, // [251:251] is the sub-list for method output_type
-	251, // [251:251] is the sub-list for method input_type
-	251, // [251:251] is the sub-list for extension type_name
-	251, // [251:251] is the sub-list for extension extendee
-	0,   // [0:251] is the sub-list for field type_name
+	138, // 27: tarn.v1.Share.former_member_policies:type_name -> tarn.v1.Share.FormerMemberPoliciesEntry
+	155, // 28: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	37,  // 29: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 30: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	153, // 31: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	41,  // 32: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	56,  // 33: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	40,  // 34: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
+	153, // 35: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	42,  // 36: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	153, // 37: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 38: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 39: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 40: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	153, // 41: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 42: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 43: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 44: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	51,  // 45: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	52,  // 46: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	153, // 47: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	50,  // 48: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	48,  // 49: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	47,  // 50: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	153, // 51: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	46,  // 52: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	49,  // 53: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	26,  // 54: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	120, // 55: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	133, // 56: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	153, // 57: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	68,  // 58: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	153, // 59: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	153, // 60: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	153, // 61: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	51,  // 62: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	47,  // 63: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 64: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	153, // 65: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 66: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 67: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	23,  // 68: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	153, // 69: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	153, // 70: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	154, // 71: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	153, // 72: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	154, // 73: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	54,  // 74: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	153, // 75: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	154, // 76: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	153, // 77: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	52,  // 78: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	67,  // 79: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	53,  // 80: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	0,   // 81: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 82: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	153, // 83: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	153, // 84: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	153, // 85: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	139, // 86: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	77,  // 87: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	82,  // 88: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	153, // 89: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	60,  // 90: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	67,  // 91: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	58,  // 92: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	109, // 93: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	153, // 94: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	57,  // 95: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	118, // 96: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	56,  // 97: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	128, // 98: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	130, // 99: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	131, // 100: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	132, // 101: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	119, // 102: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	12,  // 103: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
+	153, // 104: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 105: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 106: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	153, // 107: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	153, // 108: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	154, // 109: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	59,  // 110: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	20,  // 111: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	153, // 112: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	60,  // 113: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	13,  // 114: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	41,  // 115: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	116, // 116: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	31,  // 117: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	154, // 118: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	154, // 119: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	14,  // 120: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	153, // 121: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	62,  // 122: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	153, // 123: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	63,  // 124: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
+	154, // 125: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	154, // 126: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	153, // 127: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	153, // 128: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	15,  // 129: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	153, // 130: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	64,  // 131: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	153, // 132: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	65,  // 133: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	153, // 134: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	153, // 135: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	68,  // 136: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	16,  // 137: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	153, // 138: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	67,  // 139: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	70,  // 140: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	153, // 141: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	153, // 142: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	153, // 143: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	115, // 144: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	156, // 145: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	72,  // 146: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
+	73,  // 147: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
+	74,  // 148: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
+	140, // 149: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
+	153, // 150: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	153, // 151: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	153, // 152: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 153: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	141, // 154: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	153, // 155: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	153, // 156: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	153, // 157: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 158: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 159: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 160: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	153, // 161: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	153, // 162: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 163: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	142, // 164: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	153, // 165: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	153, // 166: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 167: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	143, // 168: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	153, // 169: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	88,  // 170: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 171: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 172: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 173: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	153, // 174: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	153, // 175: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	144, // 176: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	68,  // 177: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	153, // 178: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 179: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	153, // 180: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	83,  // 181: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	153, // 182: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	87,  // 183: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	86,  // 184: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	157, // 185: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	153, // 186: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	128, // 187: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	85,  // 188: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 189: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	145, // 190: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	89,  // 191: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	90,  // 192: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	153, // 193: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	146, // 194: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	153, // 195: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	153, // 196: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	95,  // 197: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	96,  // 198: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	147, // 199: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	154, // 200: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	154, // 201: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 202: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	154, // 203: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	52,  // 204: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	85,  // 205: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	102, // 206: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	148, // 207: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	153, // 208: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	153, // 209: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	153, // 210: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	153, // 211: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	154, // 212: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	153, // 213: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 214: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	153, // 215: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	153, // 216: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	153, // 217: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 218: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	111, // 219: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 220: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	153, // 221: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 222: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	52,  // 223: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 224: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 225: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	153, // 226: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	114, // 227: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	149, // 228: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	117, // 229: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	150, // 230: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	114, // 231: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	116, // 232: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	154, // 233: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	153, // 234: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	119, // 235: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	153, // 236: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	113, // 237: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	151, // 238: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 239: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	153, // 240: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	152, // 241: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	126, // 242: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	120, // 243: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	153, // 244: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 245: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	153, // 246: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	153, // 247: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	153, // 248: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	154, // 249: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 250: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	53,  // 251: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	252, // [252:252] is the sub-list for method output_type
+	252, // [252:252] is the sub-list for method input_type
+	252, // [252:252] is the sub-list for extension type_name
+	252, // [252:252] is the sub-list for extension extendee
+	0,   // [0:252] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -14933,7 +14948,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      33,
-			NumMessages:   119,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
