@@ -59,7 +59,7 @@ func (p *peers) Join(ctx context.Context, addr string, req consensus.JoinRequest
 	res, err := p.at(addr).Hello(ctx, &tarnv1.HelloRequest{
 		Id: req.Server.ID, Address: req.Server.Addr,
 		Known: consensus.Messages(req.Known), Founders: consensus.Messages(req.Founders),
-		StillMember: req.StillMember, CommandVersion: p.version,
+		StillMember: req.StillMember, FormerMember: req.Former, CommandVersion: p.version,
 	})
 	if err != nil {
 		return consensus.JoinAnswer{}, err

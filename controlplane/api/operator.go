@@ -96,7 +96,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 		Known:    consensus.ServersOf(req.GetKnown()),
 		Founders: consensus.ServersOf(req.GetFounders()),
 
-		StillMember: req.GetStillMember(),
+		StillMember: req.GetStillMember(), Former: req.GetFormerMember(),
 	})
 	if err != nil {
 		return nil, err

@@ -37,6 +37,8 @@ type JoinRequest struct {
 	Founders []Server
 	// StillMember asks only whether the server is a member, and changes nothing.
 	StillMember bool
+	// Former means that the server has been a member. A leader before 0.9 ignores it.
+	Former bool
 }
 
 // JoinStatus is the outcome of a JoinRequest.
@@ -47,7 +49,7 @@ const (
 	JoinDone      JoinStatus = iota + 1 // the server is a member now
 	JoinElsewhere                       // there is a cluster; ask LeaderAddr if it is not empty
 	JoinNoCluster                       // the answering server has none either
-	JoinRemoved                         // the leader's answer to StillMember: the server is not a member
+	JoinRemoved                         // the leader's answer to StillMember or Former: the server is not a member
 )
 
 // JoinAnswer answers a JoinRequest.
@@ -104,14 +106,8 @@ func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, err
 	if err := n.followMove(ctx, r, req.Server); err != nil && !req.StillMember {
 		return JoinAnswer{}, err
 	}
-	if r.State() == raft.Leader && req.StillMember {
-		return n.handleStillMember(ctx, req.Server.ID)
-	}
 	if r.State() == raft.Leader {
-		if err := n.admit(ctx, req.Server.ID, req.Server.Addr, true); err != nil {
-			return JoinAnswer{}, err
-		}
-		return JoinAnswer{Status: JoinDone}, nil
+		return n.joinAsLeader(ctx, req)
 	}
 	if r.LastIndex() > 0 {
 		_, addr, _ := n.Leader()
@@ -132,6 +128,18 @@ func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, err
 	return answer, nil
 }
 
+func (n *Node) joinAsLeader(ctx context.Context, req JoinRequest) (JoinAnswer, error) {
+	if req.StillMember || req.Former {
+		if answer, err := n.handleStillMember(ctx, req.Server.ID); req.StillMember || err != nil || answer.Status == JoinRemoved {
+			return answer, err
+		}
+	}
+	if err := n.admit(ctx, req.Server.ID, req.Server.Addr, true); err != nil {
+		return JoinAnswer{}, err
+	}
+	return JoinAnswer{Status: JoinDone}, nil
+}
+
 // enter joins or bootstraps a cluster. It returns once this server is a member under its current
 // address or is known to be a clone, or ctx ends. It returns ErrRemoved for a former member, which must not join by itself.
 func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
@@ -145,10 +153,11 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 			return nil
 		}
 		n.found.learn(append(servers, n.self())...) // after a change of address, ask the known members
-		if exists(filepath.Join(n.cfg.Dir, memberFile)) && n.cfg.Peers != nil && n.isToldRemoved(ctx, r) {
+		former := exists(filepath.Join(n.cfg.Dir, memberFile))
+		if former && n.cfg.Peers != nil && n.isToldRemoved(ctx, r) {
 			return n.markRemoved()
 		}
-		if err := n.joinRound(ctx, r); err != nil {
+		if err := n.joinRound(ctx, r, former); err != nil {
 			return err
 		}
 		// Jitter keeps servers that were started together from asking in step.
@@ -159,7 +168,7 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 
 // joinRound sends a join request to every known address. If it finds no cluster, it tries to bootstrap
 // one.
-func (n *Node) joinRound(ctx context.Context, r *raft.Raft) error {
+func (n *Node) joinRound(ctx context.Context, r *raft.Raft, former bool) error {
 	if r.State() == raft.Leader { // this node leads, but is listed under its former address
 		if err := n.moveSelf(ctx, r); err != nil {
 			n.cfg.Logger.Warn("the new address of this node is not in force yet", "err", err)
@@ -168,17 +177,20 @@ func (n *Node) joinRound(ctx context.Context, r *raft.Raft) error {
 	}
 	cluster := false
 	for _, addr := range n.targets() {
-		answer, err := n.ask(ctx, addr, JoinRequest{Server: n.self(), Known: n.found.list()})
+		answer, err := n.ask(ctx, addr, JoinRequest{Server: n.self(), Known: n.found.list(), Former: former})
 		if err == nil && answer.Status == JoinElsewhere && answer.LeaderAddr != "" {
 			cluster = true
-			answer, err = n.ask(ctx, answer.LeaderAddr, JoinRequest{Server: n.self()})
+			answer, err = n.ask(ctx, answer.LeaderAddr, JoinRequest{Server: n.self(), Former: former})
 		}
 		if err != nil {
 			n.cfg.Logger.Debug("another node did not let this one join", "addr", addr, "err", err)
 			continue
 		}
-		if answer.Status == JoinDone {
+		switch answer.Status {
+		case JoinDone:
 			return nil
+		case JoinRemoved:
+			return n.markRemoved()
 		}
 		cluster = cluster || answer.Status == JoinElsewhere
 		n.found.learn(answer.Known...)
@@ -288,8 +300,8 @@ func foundersText(founders []Server) string {
 	return b.String()
 }
 
-// isToldRemoved asks the leader whether this server was removed. No question leaves before the first search for an original
-// has ended. So it waits for that: otherwise the join that follows could be the first request, and undo the removal.
+// isToldRemoved asks the leader whether this server was removed, since one before 0.9 would let it join. No question leaves
+// before the first search for an original has ended. So it waits for that: otherwise the join could be the first request.
 func (n *Node) isToldRemoved(ctx context.Context, r *raft.Raft) bool {
 	const poll = 10 * time.Millisecond
 	for !n.own.searched.Load() {

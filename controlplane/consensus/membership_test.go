@@ -127,6 +127,33 @@ func removedWhileAway(t *testing.T, moves bool) {
 	c.write("b")
 }
 
+// deafToQuestions is a network that comes up only between the question about a removal and the join.
+type deafToQuestions struct{ Peers }
+
+func (p deafToQuestions) Join(ctx context.Context, addr string, req JoinRequest) (JoinAnswer, error) {
+	if req.StillMember {
+		return JoinAnswer{}, ErrNoAnswer
+	}
+	return p.Peers.Join(ctx, addr, req)
+}
+
+func TestLeaderRefusesTheJoinOfARemovedServer(t *testing.T) {
+	c := three(t)
+	c.write("a")
+	c.agree()
+	gone := c.followers()[0]
+	awaitMark(t, gone)
+	if err := errors.Join(gone.stop(), c.leader().node.RemoveServer(t.Context(), gone.node.ID())); err != nil {
+		t.Fatal(err)
+	}
+	gone.addr, gone.config = anyPort(), func(cfg *Config) { cfg.Peers = deafToQuestions{c} }
+	c.start(gone)
+	if err := gone.ended(); !errors.Is(err, ErrRemoved) {
+		t.Fatalf("it has ended with %v", err)
+	}
+	gone.cancel = nil
+}
+
 func awaitMark(t *testing.T, m *member) {
 	t.Helper()
 	eventually(t, "the membership is noted", func() bool { return exists(filepath.Join(m.dir, memberFile)) })

@@ -94,7 +94,7 @@ func (n *Node) askIfRemoved(ctx context.Context, r *raft.Raft) (bool, error) {
 	if was, err := n.noteMembership(); was || err != nil {
 		return was, err
 	}
-	return false, n.joinRound(ctx, r)
+	return false, n.joinRound(ctx, r, false)
 }
 
 // askLeader returns the leader's answer to whether this server is a member, or JoinElsewhere if no

@@ -3268,8 +3268,10 @@ type HelloRequest struct {
 	StillMember bool `protobuf:"varint,5,opt,name=still_member,json=stillMember,proto3" json:"still_member,omitempty"`
 	// Newest version of the log's commands that the caller can apply; 0 is 1.
 	CommandVersion uint32 `protobuf:"varint,6,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The caller has been a member. If it was removed since, it is told so, and does not join.
+	FormerMember  bool `protobuf:"varint,7,opt,name=former_member,json=formerMember,proto3" json:"former_member,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HelloRequest) Reset() {
@@ -3344,6 +3346,13 @@ func (x *HelloRequest) GetCommandVersion() uint32 {
 	return 0
 }
 
+func (x *HelloRequest) GetFormerMember() bool {
+	if x != nil {
+		return x.FormerMember
+	}
+	return false
+}
+
 type HelloResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3357,7 +3366,7 @@ type HelloResponse struct {
 	Joined bool `protobuf:"varint,6,opt,name=joined,proto3" json:"joined,omitempty"`
 	// Answer to founders: the node consents.
 	Consent bool `protobuf:"varint,7,opt,name=consent,proto3" json:"consent,omitempty"`
-	// Answer to still_member, given by the leader only: the caller is not a member.
+	// Answer to still_member or former_member, given by the leader only: the caller is not a member.
 	Removed bool `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"`
 	// Newest version of the log's commands that the answering node can apply; 0 is 1.
 	CommandVersion uint32 `protobuf:"varint,9,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
@@ -4751,14 +4760,15 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\xe0\x03 \x01(\tR\rnextPageToken\"?\n" +
 	"\x11RevokeUserRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xe0\x01\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x85\x02\n" +
 	"\fHelloRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12)\n" +
 	"\x05known\x18\x03 \x03(\v2\x13.tarn.v1.RaftServerR\x05known\x12/\n" +
 	"\bfounders\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\bfounders\x12!\n" +
 	"\fstill_member\x18\x05 \x01(\bR\vstillMember\x12'\n" +
-	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\"\xaa\x04\n" +
+	"\x0fcommand_version\x18\x06 \x01(\rR\x0ecommandVersion\x12#\n" +
+	"\rformer_member\x18\a \x01(\bR\fformerMember\"\xaa\x04\n" +
 	"\rHelloResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1f\n" +
