@@ -25,7 +25,7 @@ type Quorum interface {
 	Advice() string
 	Excludes(id string) bool
 	Forget(id string) error
-	CheckArrival(session string, recorded func(id string) bool) error
+	CheckArrival(session string, restarted bool, recorded func(id string) bool) error
 	// ExchangeDiscarded forgets the node's discarded logs that are recorded, and returns the others.
 	ExchangeDiscarded(recorded []string) ([]*tarnv1.DiscardedLog, error)
 }
@@ -113,6 +113,9 @@ func (s *operators) ExchangeDiscardedLogs(
 	return &tarnv1.ExchangeDiscardedLogsResponse{Logs: logs}, nil
 }
 
+// restartTime is the longest silence of an agent that counts as its restart.
+const restartTime = 15 * time.Second
+
 // checkArrival lets a new agent on the other of two servers wait until this log has the denials that its server knows of.
 func (c *core) checkArrival(h *tarnv1.Host) error {
 	v := c.State.View()
@@ -128,7 +131,8 @@ func (c *core) checkArrival(h *tarnv1.Host) error {
 		_, exists := v.Message(id)
 		return exists
 	}
-	if err := c.Quorum.CheckArrival(h.GetSessionId(), recorded); err != nil {
+	seen, heard := c.Soft.Host(h.GetId())
+	if err := c.Quorum.CheckArrival(h.GetSessionId(), heard && seen.Full && time.Since(seen.At) < restartTime, recorded); err != nil {
 		return connect.NewError(connect.CodeUnavailable, err)
 	}
 	return nil

@@ -23,8 +23,9 @@ func (p *Pair) OthersDiscarded() []string { return p.said.Load().GetDiscardedLog
 
 // CheckArrival returns an error while a new session of the other server's agent has to wait: that server may have
 // denied clients in a log of its own, and this log would admit them there again. recorded reports whether this log has
-// taken up a discarded one.
-func (p *Pair) CheckArrival(session string, recorded func(id string) bool) error {
+// taken up a discarded one. restarted means that the former session followed this log a moment ago; its shares then do
+// not wait for a silent node.
+func (p *Pair) CheckArrival(session string, restarted bool, recorded func(id string) bool) error {
 	r, said := p.other.Load(), p.said.Load()
 	if first := p.arrival.Load(); first == nil || first.session != session {
 		p.arrival.Store(&arrival{session, time.Now()})
@@ -32,7 +33,7 @@ func (p *Pair) CheckArrival(session string, recorded func(id string) bool) error
 	switch {
 	case r.ID == "" || r.Joining:
 		return nil
-	case said == nil && time.Since(p.arrival.Load().at) < patience:
+	case said == nil && !restarted && time.Since(p.arrival.Load().at) < patience:
 		return fmt.Errorf("the node of %s has not said yet whether it has taken over; this waits for %s at the most", r.name(), patience)
 	case said.GetId() == r.ID && p.wentOnAlone(said):
 		return fmt.Errorf("%s has taken over too, and has not given way yet; see `tarn status`", r.name())

@@ -11,7 +11,7 @@ import (
 func TestAgentWaitsUntilTheDiscardedLogIsRecorded(t *testing.T) {
 	s1, s2 := two(t)
 	recorded := false
-	waits := func() bool { return s1.CheckArrival("session", func(string) bool { return recorded }) != nil }
+	waits := func() bool { return s1.CheckArrival("session", false, func(string) bool { return recorded }) != nil }
 	s2.takeOver()
 	s1.takeOver()
 	if meet(s1); !waits() {
@@ -35,11 +35,14 @@ func TestBrokenNodeDelaysItsAgentOnlyForAWhile(t *testing.T) {
 		s1.takeOver()
 		meet(s1)
 		for _, session := range []string{"one boot", "the next"} {
-			first := s1.CheckArrival(session, nil)
+			first := s1.CheckArrival(session, false, nil)
 			time.Sleep(patience)
-			if later := s1.CheckArrival(session, nil); first == nil || later != nil {
+			if later := s1.CheckArrival(session, false, nil); first == nil || later != nil {
 				t.Errorf("%s: at first %v, and later %v", session, first, later)
 			}
+		}
+		if err := s1.CheckArrival("a restart", true, nil); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -141,7 +141,7 @@ func (threeVotes) Advice() string                                { return "" }
 func (threeVotes) Excludes(string) bool                          { return false }
 func (threeVotes) Forget(string) error                           { return nil }
 
-func (threeVotes) CheckArrival(string, func(string) bool) error               { return nil }
+func (threeVotes) CheckArrival(string, bool, func(string) bool) error         { return nil }
 func (threeVotes) ExchangeDiscarded([]string) ([]*tarnv1.DiscardedLog, error) { return nil, nil }
 
 // Auditor is an audit file in memory that can be made to fail like a full disk.
