@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"path"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -101,19 +102,27 @@ func (r *replication) continueInPlace(ctx context.Context, s *tarnv1.Share) erro
 	return nil
 }
 
-// findLocalCopy chooses the dataset for a copy on a second pool: one with a snapshot in common, or else a new one.
+// findLocalCopy chooses the dataset for a copy on a second pool: one with a snapshot in common, or else a new one. Under
+// another name than the default, a dataset with changes of its own is no copy: it may be in use.
 func (r *replication) findLocalCopy(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) {
-	ask = proto.CloneOf(ask)
-	ask.CopyHost, ask.CopyPool, ask.OwnPaths = r.to.GetName(), r.pool, r.req.GetOwnPaths()
-	p, _ := r.api.Shares.ManageSharePreview(ctx, ask) // errors are left to the plan
-	// An older agent searches all pools, and may find the dataset itself.
-	if found := p.GetCopy(); strings.HasPrefix(found.GetDataset(), r.pool+"/") && found.GetTakenByShareId() == "" {
-		r.req.Copy = found.GetDataset()
-		return
-	}
 	_, below, named := strings.Cut(r.req.GetDataset(), "/")
 	if !named {
 		below = r.req.GetDataset()
 	}
-	r.req.Into = path.Join(r.pool, below)
+	usual := path.Join(r.pool, below)
+	ask = proto.CloneOf(ask)
+	ask.CopyHost, ask.CopyPool, ask.OwnPaths = r.to.GetName(), r.pool, r.req.GetOwnPaths()
+	p, _ := r.api.Shares.ManageSharePreview(ctx, ask) // errors are left to the plan
+	found := p.GetCopy()
+	onPool := strings.HasPrefix(found.GetDataset(), r.pool+"/") // an older agent searches all pools, and may find the dataset itself
+	if onPool && found.GetTakenByShareId() == "" && (found.GetDataset() == usual || !hasChangesOfItsOwn(found, p.GetFinding())) {
+		r.req.Copy = found.GetDataset()
+	} else {
+		r.req.Into = usual
+	}
+}
+
+func hasChangesOfItsOwn(copied, source *tarnv1.ManageFinding) bool {
+	newestFirst := copied.GetGuids()
+	return copied.GetModifiedCount() > 0 || len(newestFirst) > 0 && !slices.Contains(source.GetGuids(), newestFirst[0])
 }
