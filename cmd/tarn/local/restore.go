@@ -8,11 +8,13 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"tarn/agent/conf"
 	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
@@ -226,13 +228,17 @@ func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config,
 	return aside, errors.Join(install.IssueNode(ca, cfg), install.SaveAuthority(ca, cfg.PKIDir))
 }
 
-// knownNodes returns the addresses of the nodes that a stopped node knows. One of them may have joined or moved since a
-// backup was taken, and still run.
+// knownNodes returns the addresses of the nodes that a stopped node or its agent knows. One of them may have joined or
+// moved since a backup was taken, and still run.
 func knownNodes(cfg controlplane.Config) []string {
 	all := slices.Clone(cfg.Join)
 	present, _ := controlplane.Inspect(cfg) // a log that is lost or damaged names no node
 	for _, s := range present.Servers {
 		all = append(all, s.Addr)
+	}
+	if d, err := readDaemons(); err == nil && d.agent != nil {
+		learned, _ := os.ReadFile(filepath.Join(d.agent.DataDir, conf.NodesFile)) // it may be lost, too
+		all = append(all, strings.Fields(string(learned))...)
 	}
 	return all
 }
