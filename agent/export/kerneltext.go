@@ -195,7 +195,7 @@ func (t etab) checkCrossmnt(mountpoint string) error {
 	for _, line := range t {
 		above := strings.TrimSuffix(line.path, "/")
 		if len(above) < len(mountpoint) && mountpoint[len(above)] == '/' && mountpoint[:len(above)] == above && slices.Contains(line.options, "crossmnt") {
-			return fmt.Errorf("clients of %s reach %s through its export with crossmnt: export %s without it (sharenfs=on has it, sharenfs=rw does not)", line.path, mountpoint, line.path)
+			return fmt.Errorf("clients of %s reach %s through its export with crossmnt: give the other datasets below it exports of their own, and export %s without it (sharenfs=on has it, sharenfs=rw does not)", line.path, mountpoint, line.path)
 		}
 	}
 	return nil

@@ -64,10 +64,11 @@ func (m pathMap) earlyMounts(fstab []mounts.FstabLine) (all []*tarnv1.EarlyMount
 	return all
 }
 
-// holderOfDir returns the dataset that tarn has to mount before a directory exists, or "".
+// holderOfDir returns the dataset that tarn has to mount before a directory exists, or "". The directory may lie in
+// one of its bind mounts.
 func (m pathMap) holderOfDir(dir string) string {
 	for ; path.IsAbs(dir) && dir != "/"; dir = path.Dir(dir) {
-		if name := m.homes[path.Dir(dir)]; name != "" {
+		if name := cmp.Or(m.homes[path.Dir(dir)], m.spots[path.Dir(dir)].dataset); m.wanted(name) {
 			return name
 		}
 	}

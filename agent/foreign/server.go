@@ -43,10 +43,11 @@ type Dataset struct {
 // To returns the ways to datasets, which are sorted by name. away are the bind mounts that come back with their datasets.
 func (s Server) To(datasets []Dataset, away []*tarnv1.BindMount) *tarnv1.Ways {
 	m := newMap(s.Mounts, datasets)
-	out := &tarnv1.Ways{UnreadFiles: s.Unread, Binds: m.binds(s.Mounts), EarlyMounts: m.earlyMounts(s.Fstab)}
+	out := &tarnv1.Ways{UnreadFiles: s.Unread, Binds: m.binds(s.Mounts)}
 	for _, b := range slices.Concat(away, m.bindsOf(s.Fstab)) {
 		out.Binds = m.addBind(out.GetBinds(), b)
 	}
+	out.EarlyMounts = m.earlyMounts(s.Fstab)
 	for _, e := range s.Exports {
 		found := m.follow(e)
 		out.Exports = append(out.Exports, found...)

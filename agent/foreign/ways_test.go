@@ -95,7 +95,8 @@ func TestBindMountsAreListedWithTheirLinesOfFstab(t *testing.T) {
 /tank/srv/cache /mnt/cache none bind,nofail
 /srv/data /tank/srv/inner none bind
 tmpfs /tank/srv/vm/tmp tmpfs nofail
-/dev/sda2 none swap sw`)}
+/dev/sda2 none swap sw
+tmpfs /export/srv/cache2 tmpfs defaults`)}
 	var got []string
 	found := s.To(tree(), nil)
 	for _, b := range found.GetBinds() {
@@ -107,6 +108,7 @@ tmpfs /tank/srv/vm/tmp tmpfs nofail
 	want := []string{
 		"/tank/srv /export/srv bind", "/tank/srv/vm/iso /mnt/iso bind", "/tank/srv/vm /mnt/a b rbind,nofail",
 		"2 tank/srv/vm /tank/srv/vm/iso true false", "7 tank/srv /tank/srv/inner true true", "8 tank/srv/vm /tank/srv/vm/tmp false true",
+		"10 tank/srv /export/srv/cache2 true true",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
