@@ -29,6 +29,8 @@ type ReplicaSeen struct {
 	lagEpoch uint64
 	// lagAge is the known age of the report with the lag, when that arrived.
 	lagAge time.Duration
+	// withData is the last record that had a newest snapshot, while the reports have none, as when the pool is lost.
+	withData *ReplicaSeen
 	// Unmeasured is since when its reports have had no lag, or zero.
 	Unmeasured time.Time
 	// equalAt is when the replica was last known to have the share's live data, or zero if that is
@@ -59,8 +61,8 @@ func wentBack(old, r *tarnv1.ReplicaReport) bool {
 }
 
 // newSeen builds the record for a new report. If the report has no lag, it carries the previous lag
-// over, which stays valid across a restart of the agent. It drops that lag when the replica's data is
-// gone or its newest snapshot has changed under another epoch. In a new epoch the source may be
+// over, which stays valid across a restart of the agent. It drops that lag while the replica's data is
+// gone, or if its newest snapshot has changed under another epoch. In a new epoch the source may be
 // another one, so only BehindSince uses a lag from an earlier epoch.
 func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.Time) *ReplicaSeen {
 	seen := &ReplicaSeen{HostID: hostID, At: now, Report: r, Moved: now}
@@ -93,13 +95,24 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 	case old != nil && old.HostID == hostID:
 		seen.equalAt, seen.asOwner = old.equalAt, old.asOwner
 	}
-	switch {
-	case r.GetLag() != nil:
-		seen.lag, seen.lagAt, seen.lagEpoch = r.GetLag().AsDuration(), now, r.GetObservedEpoch()
-	case old == nil || old.HostID != hostID || r.GetHeadGuid() == 0:
-	case r.GetObservedEpoch() == 0, r.GetObservedEpoch() == old.lagEpoch,
-		r.GetObservedEpoch() > old.lagEpoch && r.GetHeadGuid() == old.Report.GetHeadGuid():
-		seen.lag, seen.lagAt, seen.lagEpoch, seen.lagAge = old.lag, old.lagAt, old.lagEpoch, old.lagAge
-	}
+	seen.carryLag(old)
 	return seen
+}
+
+// carryLag sets the lag of a new record from its report, or else from the former record, which may be nil.
+func (r *ReplicaSeen) carryLag(old *ReplicaSeen) {
+	head, epoch := r.Report.GetHeadGuid(), r.Report.GetObservedEpoch()
+	if old != nil && old.withData != nil && (head == 0 || head == old.withData.Report.GetHeadGuid()) {
+		old = old.withData
+	}
+	switch {
+	case r.Report.GetLag() != nil:
+		r.lag, r.lagAt, r.lagEpoch = r.Report.GetLag().AsDuration(), r.At, epoch
+	case old == nil || old.HostID != r.HostID:
+	case head == 0 && old.Report.GetHeadGuid() != 0:
+		r.withData = old
+	case head == 0:
+	case epoch == 0, epoch == old.lagEpoch, epoch > old.lagEpoch && head == old.Report.GetHeadGuid():
+		r.lag, r.lagAt, r.lagEpoch, r.lagAge = old.lag, old.lagAt, old.lagEpoch, old.lagAge
+	}
 }

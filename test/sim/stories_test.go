@@ -315,3 +315,15 @@ func TestLeaderIsLostWithTheOwner(t *testing.T) {
 		20s wait
 	`)
 }
+
+func TestCopyTakesOverWhenItsPoolIsBack(t *testing.T) {
+	replay(t, 22000106, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable auto
+		0s copy a s2
+		0s calm
+		30s off s1
+		2s lose-pool s2
+		30s mend-disks
+		70s wait
+	`)
+}
