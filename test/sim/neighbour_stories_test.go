@@ -163,3 +163,19 @@ func TestNoPromotionOfAnOffsiteCopyIsAdvisedAfterARollback(t *testing.T) {
 		1m12s wait
 	`)
 }
+
+// The owner has not been written since its last snapshot, so it takes no final one.
+func TestIdleOwnerGoesOnAfterACancelledPromotionAndPruning(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		60s zrepl s1
+		1s pause-writes a
+		4s promote a s2
+		110ms isolate s1
+		3s cancel a
+		1s mend-links
+		70s wait
+	`)
+}
