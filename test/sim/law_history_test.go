@@ -146,6 +146,8 @@ func (o *oracle) updateInventory() (gone []*holding) {
 
 // checkHistory demands a reason for each state that a pool has lost.
 func (o *oracle) checkHistory() {
+	o.readLog()
+	o.notePolicies()
 	o.noteDeletions()
 	gone, ordered := o.updateInventory(), false
 	for _, h := range gone {
