@@ -3,6 +3,7 @@ package inplace
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -14,7 +15,8 @@ import (
 	"tarn/zfs"
 )
 
-// replicaMounts are the mounts of one replica's dataset, or of a guest: a dataset below it that is no replica.
+// replicaMounts are the mounts of one replica's dataset, or of a guest: a dataset below it that is no replica, and is
+// mounted inside it.
 type replicaMounts struct {
 	replica, dataset string
 	guest            bool
@@ -52,6 +54,9 @@ func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
 		}
 		all[key] = m
 	}
+	maps.DeleteFunc(all, func(_ string, m replicaMounts) bool {
+		return m.guest && !strings.HasPrefix(m.home, all[m.replica].home+"/")
+	})
 	return all
 }
 
@@ -139,7 +144,7 @@ func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
 
 // isStandIn reports whether a mount is the one that systemd makes at a boot: of the empty directory at the source's path.
 func (b Bind) isStandIn(there mounts.Mount) bool {
-	return there.ID != "" && there.Root != "/" && strings.HasSuffix(b.Source(), there.Root)
+	return there.ID != "" && there.Root != "/" && strings.HasSuffix(b.Source(), strings.TrimSuffix(there.Root, "//deleted"))
 }
 
 // closeStandIn makes a stand-in read-only. If the pool came after it, it shows the system's disk, which has no seal.
@@ -174,6 +179,9 @@ func (b Bind) clone(own mounts.Mount) (int, error) {
 	}
 	if err := unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH, &attr); err != nil {
 		return -1, errors.Join(os.NewSyscallError("mount_setattr", err), unix.Close(clone))
+	}
+	if b.isRecursive() { // or an unmount in it would take the members along
+		_ = unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &unix.MountAttr{Propagation: unix.MS_SLAVE})
 	}
 	if b.has(mounts.AllReadOnly) {
 		_ = unix.MountSetattr(clone, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) // confine tries again

@@ -28,7 +28,7 @@ const (
 	unmountTime = 20 * time.Second
 )
 
-// Bind is a bind mount of a replica, or of a dataset below one that is unmounted with it.
+// Bind is a bind mount of a replica, or of a dataset that is mounted inside one.
 type Bind struct {
 	Replica string `json:"replica"`
 	Dataset string `json:"dataset"`
@@ -47,6 +47,8 @@ type Bind struct {
 	Seen    bool `json:"seen,omitempty"`
 	// InReplica means that Dir is among the files of a replica. It is not sealed, since the seal would be copied.
 	InReplica bool `json:"in_replica,omitempty"`
+	// OnHome means that Dir is another path to the dataset's own mountpoint, whose seal is not the bind mount's.
+	OnHome bool `json:"on_home,omitempty"`
 	// Lowered means that it is read-only only because its dataset was when it was mounted.
 	Lowered bool `json:"lowered,omitempty"`
 	// Away means that it is to be mounted again. Error says why that has failed.
@@ -64,6 +66,9 @@ func (b Bind) key() string {
 	}
 	return b.Replica
 }
+
+// getsSeal reports whether its directory is sealed while it is away.
+func (b Bind) getsSeal() bool { return !b.InReplica && !b.OnHome }
 
 // has reports whether it has an option.
 func (b Bind) has(option string) bool { return slices.Contains(strings.Split(b.Options, ","), option) }
@@ -132,7 +137,7 @@ func sortedBinds(all map[string]Bind) []Bind {
 func SealBinds(dir, replica string) error {
 	all, err := load[Bind](filepath.Join(dir, bindsFile))
 	for _, b := range all {
-		if b.Replica == replica && !b.InReplica {
+		if b.Replica == replica && b.getsSeal() {
 			err = errors.Join(err, sealExisting(b.Dir))
 		}
 	}
@@ -155,7 +160,7 @@ func ReturnBinds(dir string) error {
 				unread = errors.Join(unread, failed)
 			}
 		}
-		if err = errors.Join(err, unread); !b.InReplica {
+		if err = errors.Join(err, unread); b.getsSeal() {
 			unsealBind(b.Dir)
 		}
 	}

@@ -176,6 +176,7 @@ func TestBindMountShowsTheSameMembersAgain(t *testing.T) {
 		t.Error("a plain bind mount shows a member")
 	}
 	member.expect(all+"/private", "ro")
+	must(t, unix.Unmount(all+"/private", 0))
 	member.expect(member.home, "rw")
 	member.unmount()
 	r.unmount()
@@ -281,10 +282,12 @@ func TestMountOfAServiceAddressIsNobodysBindMount(t *testing.T) {
 
 func TestBindMountThatWasJustRemovedStaysAway(t *testing.T) {
 	r := newBindRig(t)
-	removed, fenced := r.bind("", "removed"), r.bind("", "fenced")
+	removed, fenced, listed := r.bind("", "removed"), r.bind("", "fenced"), r.bind("", "listed")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+listed+" none bind,nofail\n"), 0o600))
 	r.tend(Routine)
-	must(t, unix.Unmount(removed, 0), sealExisting(fenced), unix.Unmount(fenced, 0))
+	must(t, unix.Unmount(removed, 0), sealExisting(fenced), unix.Unmount(fenced, 0), unix.Unmount(listed, 0))
 	r.unmount()
+	r.expect(listed, "sealed")
 	r.mount()
 	r.expect(removed, "open")
 	r.expect(fenced, "rw")
@@ -316,9 +319,7 @@ func TestBindMountsOfUnusualPlacesComeBack(t *testing.T) {
 
 func TestBindMountOfAnExcludedDatasetComesBack(t *testing.T) {
 	r := newBindRig(t)
-	guest := *r
-	guest.dataset, guest.home = r.dataset+"/excluded", r.home+"/excluded"
-	must(t, r.engine.Create(t.Context(), guest.dataset, nil, false), r.engine.Mount(t.Context(), guest.dataset))
+	guest := r.addGuest("excluded", r.home+"/excluded")
 	dir := guest.bind("", "export")
 	guest.unmount()
 	r.unmount()
@@ -332,4 +333,29 @@ func TestBindMountOfAnExcludedDatasetComesBack(t *testing.T) {
 		t.Errorf("%+v remain", all)
 	}
 	guest.expect(dir, "open")
+}
+
+func TestLineOfFstabWaitsForItsExcludedDataset(t *testing.T) {
+	r := newBindRig(t)
+	guest, spared := r.addGuest("excluded", r.home+"/excluded"), r.addGuest("spared", r.out+"/spared")
+	dir, untouched := guest.bind("", "export"), spared.bind("", "untouched")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(guest.home+" "+dir+" none bind,nofail\n"), 0o600))
+	if all := r.tend(Unbind); len(all) != 1 || all[0].Dir != dir {
+		t.Errorf("beside %s: %+v", untouched, all)
+	}
+	must(t, r.engine.Unmount(t.Context(), guest.dataset, false), os.MkdirAll(guest.home, 0o755))
+	r.tend(Rebind)
+	r.expect(dir, "sealed")
+	guest.mount()
+	guest.expect(dir, "rw")
+	must(t, r.engine.Unmount(t.Context(), guest.dataset, false), r.engine.Unmount(t.Context(), spared.dataset, false))
+	r.tend(ForgetBinds)
+}
+
+// addGuest returns a rig for a dataset below the replica that is none itself.
+func (r *bindRig) addGuest(name, home string) *bindRig {
+	g := *r
+	g.dataset, g.home = r.dataset+"/"+name, home
+	must(r.T, r.engine.Create(r.Context(), g.dataset, map[string]string{zfs.PropMountpoint: home}, false), r.engine.Mount(r.Context(), g.dataset))
+	return &g
 }

@@ -61,6 +61,7 @@ func (t *tending) note(m replicaMounts, mount mounts.Mount) {
 	if under := t.table.ParentOf(mount); under.Dir == mount.Dir && !b.isStandIn(under) && under.Device != mount.Device {
 		b.Over = under.Source
 	}
+	b.OnHome = t.table.CoverSame(m.own, mount)
 	t.all[b.Dir] = b
 }
 
@@ -83,6 +84,10 @@ func (t *tending) followFstab(fstab []mounts.FstabLine) {
 		}
 		dir := t.dirOf(line, m)
 		b, known := t.all[dir]
+		if b.Guest && b.Source() == line.Source && !t.mounted[b.key()].isMounted() { // the directory below it is not meant
+			listed[dir] = true
+			continue
+		}
 		b.Replica, b.Dataset, b.Guest = m.replica, m.dataset, m.guest
 		b.Dir, b.Home, b.Inside = dir, m.home, path.Join("/", strings.TrimPrefix(line.Source, m.home))
 		b.InFstab, b.Options, b.Away = true, strings.Join(line.Options, ","), b.Away || !known && !m.has(b.Dir)
@@ -139,7 +144,7 @@ func (t *tending) mounts(replica string) bool { return t.event == Rebind && t.re
 func (t *tending) tend(b Bind) {
 	m := t.mounted[b.key()]
 	holder, held := t.holderOf(b.Dir)
-	if holder != "" && b.Away && !b.InReplica {
+	if holder != "" && b.Away && b.getsSeal() {
 		unsealBind(b.Dir) // the dataset around it has become a replica
 	}
 	if b.InReplica = holder != "" || b.InReplica && b.Away; m.home != "" {
@@ -167,10 +172,11 @@ func (t *tending) tend(b Bind) {
 }
 
 // wasRemovedByHand judges a bind mount that has just gone, where the delay of forgetAfter cannot: its replica is about
-// to be unmounted, or its guest has gone with it. A fence seals before it unmounts.
+// to be unmounted, or its guest has gone with it. A fence seals before it unmounts. One of /etc/fstab ends only
+// with its line: at a shutdown systemd unmounts it early.
 func (t *tending) wasRemovedByHand(b Bind) bool {
 	undelayed := t.event == Unbind && t.replica == b.Replica || !t.mounted[b.key()].isMounted()
-	return undelayed && t.mounted[b.Replica].isMounted() && !isSealedBelowMounts(b.Dir)
+	return undelayed && !b.InFstab && t.mounted[b.Replica].isMounted() && !isSealedBelowMounts(b.Dir)
 }
 
 // keep corrects a bind mount that is there.
@@ -207,7 +213,7 @@ func (t *tending) restore(b Bind, m replicaMounts, awaitsDir bool) {
 }
 
 func (t *tending) markAway(b Bind) {
-	if (!b.Away || b.Error != "") && t.cfg.Unsealed != nil && !b.InReplica {
+	if (!b.Away || b.Error != "") && t.cfg.Unsealed != nil && b.getsSeal() {
 		if err := sealExisting(b.Dir); err != nil {
 			t.cfg.Unsealed(b.Dir, err)
 		}
@@ -232,7 +238,7 @@ func (t *tending) forget(b Bind) {
 }
 
 func (t *tending) unseal(b Bind) {
-	if !b.InReplica && (b.Away || t.mounts(b.Replica)) { // a fence seals, too
+	if b.getsSeal() && (b.Away || t.mounts(b.Replica)) { // a fence seals, too
 		unsealBind(b.Dir)
 	}
 }
