@@ -146,7 +146,7 @@ func detach(dataset string, which selection) (inUse string, err error) {
 		if busy {
 			inUse = list[i].device
 		}
-		if err != nil {
+		if err != nil && !(errors.Is(err, os.ErrNotExist) && hasLeftTheTable(dataset, list[i])) {
 			class := ErrUnclassified
 			if errors.Is(err, os.ErrPermission) {
 				class = ErrPermission
@@ -155,6 +155,12 @@ func detach(dataset string, which selection) (inUse string, err error) {
 		}
 	}
 	return inUse, errors.Join(append(errs, err)...)
+}
+
+// hasLeftTheTable reports whether a mount is gone, as it is when another fence detaches the mount around it.
+func hasLeftTheTable(dataset string, m mount) bool {
+	table, err := mounts.Read()
+	return err == nil && !slices.ContainsFunc(selection(anyMount).of(dataset, table), func(other mount) bool { return other.dir == m.dir })
 }
 
 func fenceMark(ctx context.Context, dataset, assignment string) error {
