@@ -69,10 +69,10 @@ func OfferFits(o *tarnv1.Offer, raw, poolKey bool) bool {
 }
 
 // Bases returns the snapshots from which an offer may continue as the copy of a source. The source's name lacks its pool.
-// Datasets that were received from one template have old snapshots in common, so under another name only the newer
-// half counts.
+// Datasets that were received from one template have old snapshots in common, so only the newer half counts unless
+// the offer's name ends with the source's.
 func Bases(o *tarnv1.Offer, source string) []uint64 {
-	if path.Base(o.GetFormerDataset()) == path.Base(source) {
+	if strings.HasSuffix(o.GetFormerDataset(), "/"+source) {
 		return o.GetGuids()
 	}
 	return o.GetGuids()[:(len(o.GetGuids())+1)/2]

@@ -267,6 +267,14 @@ func TestHomeCannotDisguiseACopy(t *testing.T) {
 	}
 }
 
+func TestWorkerLearnsTheNameOfItsSource(t *testing.T) {
+	a := secondary("90d:1d")
+	a.Label = &tarnv1.CopyLabel{Name: "photos", Dataset: "home/photos"}
+	if got := newBox(t, t.TempDir()).hear(0, a); got.GetLabel().GetDataset() != "home/photos" {
+		t.Errorf("it cannot choose an offer: %v", got)
+	}
+}
+
 func TestCopyWhoseDeletionFailsStaysInTheLedger(t *testing.T) {
 	b := newBox(t, t.TempDir())
 	b.hear(0, secondary("90d:1d"))
