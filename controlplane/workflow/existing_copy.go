@@ -115,14 +115,15 @@ func (r *replication) findLocalCopy(ctx context.Context, ask *tarnv1.ManageShare
 	p, _ := r.api.Shares.ManageSharePreview(ctx, ask) // errors are left to the plan
 	found := p.GetCopy()
 	onPool := strings.HasPrefix(found.GetDataset(), r.pool+"/") // an older agent searches all pools, and may find the dataset itself
-	if onPool && found.GetTakenByShareId() == "" && (found.GetDataset() == usual || !hasChangesOfItsOwn(found, p.GetFinding())) {
+	if onPool && found.GetTakenByShareId() == "" && (found.GetDataset() == usual || isPlainCopy(found, p.GetFinding())) {
 		r.req.Copy = found.GetDataset()
 	} else {
 		r.req.Into = usual
 	}
 }
 
-func hasChangesOfItsOwn(copied, source *tarnv1.ManageFinding) bool {
-	newestFirst := copied.GetGuids()
-	return copied.GetModifiedCount() > 0 || len(newestFirst) > 0 && !slices.Contains(source.GetGuids(), newestFirst[0])
+// isPlainCopy reports whether a dataset can be adopted as it is, and has no changes of its own.
+func isPlainCopy(found, source *tarnv1.ManageFinding) bool {
+	newestFirst := found.GetGuids()
+	return found.GetObstacle() == "" && found.GetModifiedCount() == 0 && (len(newestFirst) == 0 || slices.Contains(source.GetGuids(), newestFirst[0]))
 }
