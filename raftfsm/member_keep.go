@@ -68,23 +68,34 @@ func (tx *txn) inheritKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica) {
 // maxFormerPolicies limits Share.former_member_policies.
 const maxFormerPolicies = 1000
 
-// notePolicy records in a changed group the own policy that a leaving member has on its owner. Its dataset may return with
+// notePolicy records in a changed group the own policies that a leaving member has on its owner. Its dataset may return with
 // the history that the group's policy would destroy.
 func (tx *txn) notePolicy(group, m *tarnv1.Share) {
 	if tx.s.minVersion < Version14 {
 		return
 	}
-	policies := map[string]string{}
+	own := &tarnv1.FormerMemberPolicy{}
+	if HasOwnPolicy(m) {
+		own.OfShare = cmp.Or(extraspec.KeepText(m, nil), extraspec.KeepNone)
+	}
+	if owner, _ := tx.owner(m); owner.GetOwnKeep() {
+		own.OfActiveReplica = owner.GetKeep()
+	}
+	policies := map[string]*tarnv1.FormerMemberPolicy{}
 	maps.Copy(policies, group.GetFormerMemberPolicies())
-	delete(policies, m.GetMemberName())
-	if owner, _ := tx.owner(m); (owner.GetOwnKeep() || HasOwnPolicy(m)) && len(policies) < maxFormerPolicies {
-		policy := extraspec.KeepText(m, nil)
-		if owner.GetOwnKeep() {
-			policy = owner.GetKeep()
-		}
-		policies[m.GetMemberName()] = cmp.Or(policy, extraspec.KeepNone)
+	if delete(policies, m.GetMemberName()); proto.Size(own) > 0 && len(policies) < maxFormerPolicies {
+		policies[m.GetMemberName()] = own
 	}
 	group.FormerMemberPolicies = policies
+}
+
+// returnPolicy gives the first replica of a new member the own policy of its predecessor's active replica.
+func (tx *txn) returnPolicy(replicaID string, former *tarnv1.FormerMemberPolicy) {
+	if r, _ := tx.s.Replica(replicaID); former.GetOfActiveReplica() != "" {
+		next := proto.CloneOf(r)
+		next.Keep, next.OwnKeep = former.GetOfActiveReplica(), true
+		tx.putReplica(next)
+	}
 }
 
 // recoverPolicy gives a member the own tarn:keep that the label of its copy has, if any.

@@ -82,6 +82,7 @@ func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
 	}
 	tx.storeNewShare(s, r, host)
 	tx.inheritFormerKeeps(r.GetId(), owner)
+	tx.returnPolicy(r.GetId(), group.GetFormerMemberPolicies()[d.GetName()])
 	tx.raiseAccess(s)
 	return true
 }
@@ -96,7 +97,7 @@ func (tx *txn) newMember(group *tarnv1.Share, d *tarnv1.TreeDataset) *tarnv1.Sha
 	if !group.GetTree().GetOwnPaths() {
 		s.Path = d.GetPath()
 	}
-	if policy, had := group.GetFormerMemberPolicies()[d.GetName()]; had {
+	if policy := group.GetFormerMemberPolicies()[d.GetName()].GetOfShare(); policy != "" {
 		s.ExtraSpecs, s.OwnSpecKeys = map[string]string{extraspec.KeepKey: policy}, []string{extraspec.KeepKey}
 	}
 	followSpecs(s, group, d.GetEncrypted())

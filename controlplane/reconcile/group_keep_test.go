@@ -68,6 +68,7 @@ func TestMemberThatReturnsHasItsOwnPolicyAgain(t *testing.T) {
 	w := groupWorld(t, "m", "n")
 	w.must(specsCommand(w.member(0), map[string]string{extraspec.KeepKey: "10y:1mo"}))
 	w.must(specsCommand(w.group(), map[string]string{extraspec.KeepKey: "30d:1d"}))
+	w.keepOn(w.member(0), "a", "3d:1d")
 	former := w.member(0).GetId()
 	w.must(&raftv1.Command{Verb: &raftv1.Command_ChangeGroup{ChangeGroup: &raftv1.ChangeGroup{GroupId: "s", Epoch: 1, Departed: []string{former}}}})
 	w.run(time.Minute)
@@ -75,8 +76,13 @@ func TestMemberThatReturnsHasItsOwnPolicyAgain(t *testing.T) {
 	w.run(time.Minute)
 	members := w.fsm.View().MembersOf(w.group())
 	i := slices.IndexFunc(members, func(m *tarnv1.Share) bool { return m.GetMemberName() == "m" })
-	if i < 0 || members[i].GetId() == former || !raftfsm.HasOwnPolicy(members[i]) || extraspec.KeepText(members[i], nil) != "10y:1mo" {
-		t.Errorf("the members are %v", members)
+	if i < 0 || members[i].GetId() == former {
+		t.Fatalf("the members are %v", members)
+	}
+	for host, want := range map[string]string{"a": "3d:1d", "b": "10y:1mo"} {
+		if got := extraspec.KeepText(members[i], w.replicaOn(members[i].GetId(), host)); got != want {
+			t.Errorf("on %s it keeps %q, want %q", host, got, want)
+		}
 	}
 }
 

@@ -2400,7 +2400,7 @@ type Share struct {
 	// The access_revision at which the share ceased to be readable. A copy that has not applied it may still serve.
 	ReadableUntil uint64 `protobuf:"varint,491,opt,name=readable_until,json=readableUntil,proto3" json:"readable_until,omitempty"`
 	// Stored only, for a group: the own retention policies of its former members, by their names.
-	FormerMemberPolicies map[string]string `protobuf:"bytes,710,rep,name=former_member_policies,json=formerMemberPolicies,proto3" json:"former_member_policies,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	FormerMemberPolicies map[string]*FormerMemberPolicy `protobuf:"bytes,710,rep,name=former_member_policies,json=formerMemberPolicies,proto3" json:"former_member_policies,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -2848,11 +2848,64 @@ func (x *Share) GetReadableUntil() uint64 {
 	return 0
 }
 
-func (x *Share) GetFormerMemberPolicies() map[string]string {
+func (x *Share) GetFormerMemberPolicies() map[string]*FormerMemberPolicy {
 	if x != nil {
 		return x.FormerMemberPolicies
 	}
 	return nil
+}
+
+// FormerMemberPolicy has the policies that a member had of its own. Each is as in tarn:keep, or empty.
+type FormerMemberPolicy struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	OfShare         string                 `protobuf:"bytes,1,opt,name=of_share,json=ofShare,proto3" json:"of_share,omitempty"`
+	OfActiveReplica string                 `protobuf:"bytes,2,opt,name=of_active_replica,json=ofActiveReplica,proto3" json:"of_active_replica,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *FormerMemberPolicy) Reset() {
+	*x = FormerMemberPolicy{}
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormerMemberPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormerMemberPolicy) ProtoMessage() {}
+
+func (x *FormerMemberPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormerMemberPolicy.ProtoReflect.Descriptor instead.
+func (*FormerMemberPolicy) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *FormerMemberPolicy) GetOfShare() string {
+	if x != nil {
+		return x.OfShare
+	}
+	return ""
+}
+
+func (x *FormerMemberPolicy) GetOfActiveReplica() string {
+	if x != nil {
+		return x.OfActiveReplica
+	}
+	return ""
 }
 
 // The part of a ReplicateDatasetRequest that follows the adoption, with the choices of its plan.
@@ -2876,7 +2929,7 @@ type WantedCopy struct {
 
 func (x *WantedCopy) Reset() {
 	*x = WantedCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2888,7 +2941,7 @@ func (x *WantedCopy) String() string {
 func (*WantedCopy) ProtoMessage() {}
 
 func (x *WantedCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2901,7 +2954,7 @@ func (x *WantedCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedCopy.ProtoReflect.Descriptor instead.
 func (*WantedCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WantedCopy) GetToHost() string {
@@ -2987,7 +3040,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3052,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3065,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Mirror) GetSlots() []*MirrorSlot {
@@ -3067,7 +3120,7 @@ type MirrorSlot struct {
 
 func (x *MirrorSlot) Reset() {
 	*x = MirrorSlot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3132,7 @@ func (x *MirrorSlot) String() string {
 func (*MirrorSlot) ProtoMessage() {}
 
 func (x *MirrorSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3145,7 @@ func (x *MirrorSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSlot.ProtoReflect.Descriptor instead.
 func (*MirrorSlot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MirrorSlot) GetReplicaId() string {
@@ -3142,7 +3195,7 @@ type ShareOrigin struct {
 
 func (x *ShareOrigin) Reset() {
 	*x = ShareOrigin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3154,7 +3207,7 @@ func (x *ShareOrigin) String() string {
 func (*ShareOrigin) ProtoMessage() {}
 
 func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3167,7 +3220,7 @@ func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareOrigin.ProtoReflect.Descriptor instead.
 func (*ShareOrigin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ShareOrigin) GetShareId() string {
@@ -3214,7 +3267,7 @@ type ReplicaHistory struct {
 
 func (x *ReplicaHistory) Reset() {
 	*x = ReplicaHistory{}
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3279,7 @@ func (x *ReplicaHistory) String() string {
 func (*ReplicaHistory) ProtoMessage() {}
 
 func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3292,7 @@ func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHistory.ProtoReflect.Descriptor instead.
 func (*ReplicaHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReplicaHistory) GetReplicaId() string {
@@ -3315,7 +3368,7 @@ type MemberPolicy struct {
 
 func (x *MemberPolicy) Reset() {
 	*x = MemberPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3327,7 +3380,7 @@ func (x *MemberPolicy) String() string {
 func (*MemberPolicy) ProtoMessage() {}
 
 func (x *MemberPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3340,7 +3393,7 @@ func (x *MemberPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberPolicy.ProtoReflect.Descriptor instead.
 func (*MemberPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MemberPolicy) GetName() string {
@@ -3393,7 +3446,7 @@ type HistoryExtent struct {
 
 func (x *HistoryExtent) Reset() {
 	*x = HistoryExtent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3405,7 +3458,7 @@ func (x *HistoryExtent) String() string {
 func (*HistoryExtent) ProtoMessage() {}
 
 func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3418,7 +3471,7 @@ func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryExtent.ProtoReflect.Descriptor instead.
 func (*HistoryExtent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HistoryExtent) GetSince() *timestamppb.Timestamp {
@@ -3481,7 +3534,7 @@ type StateList struct {
 
 func (x *StateList) Reset() {
 	*x = StateList{}
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3493,7 +3546,7 @@ func (x *StateList) String() string {
 func (*StateList) ProtoMessage() {}
 
 func (x *StateList) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3506,7 +3559,7 @@ func (x *StateList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateList.ProtoReflect.Descriptor instead.
 func (*StateList) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StateList) GetKeptGuids() []uint64 {
@@ -3540,7 +3593,7 @@ type HistoryState struct {
 
 func (x *HistoryState) Reset() {
 	*x = HistoryState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +3605,7 @@ func (x *HistoryState) String() string {
 func (*HistoryState) ProtoMessage() {}
 
 func (x *HistoryState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3565,7 +3618,7 @@ func (x *HistoryState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryState.ProtoReflect.Descriptor instead.
 func (*HistoryState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HistoryState) GetGuid() uint64 {
@@ -3650,7 +3703,7 @@ type Serving struct {
 
 func (x *Serving) Reset() {
 	*x = Serving{}
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3662,7 +3715,7 @@ func (x *Serving) String() string {
 func (*Serving) ProtoMessage() {}
 
 func (x *Serving) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3675,7 +3728,7 @@ func (x *Serving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Serving.ProtoReflect.Descriptor instead.
 func (*Serving) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Serving) GetState() ServingState {
@@ -3800,7 +3853,7 @@ type Fencing struct {
 
 func (x *Fencing) Reset() {
 	*x = Fencing{}
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3812,7 +3865,7 @@ func (x *Fencing) String() string {
 func (*Fencing) ProtoMessage() {}
 
 func (x *Fencing) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3825,7 +3878,7 @@ func (x *Fencing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fencing.ProtoReflect.Descriptor instead.
 func (*Fencing) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Fencing) GetEpoch() uint64 {
@@ -4088,7 +4141,7 @@ type UnknownReplica struct {
 
 func (x *UnknownReplica) Reset() {
 	*x = UnknownReplica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4153,7 @@ func (x *UnknownReplica) String() string {
 func (*UnknownReplica) ProtoMessage() {}
 
 func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4166,7 @@ func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplica.ProtoReflect.Descriptor instead.
 func (*UnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UnknownReplica) GetReplicaId() string {
@@ -4214,7 +4267,7 @@ type SecondConsent struct {
 
 func (x *SecondConsent) Reset() {
 	*x = SecondConsent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4226,7 +4279,7 @@ func (x *SecondConsent) String() string {
 func (*SecondConsent) ProtoMessage() {}
 
 func (x *SecondConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4239,7 +4292,7 @@ func (x *SecondConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecondConsent.ProtoReflect.Descriptor instead.
 func (*SecondConsent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SecondConsent) GetAskedBy() string {
@@ -4290,7 +4343,7 @@ type Preparation struct {
 
 func (x *Preparation) Reset() {
 	*x = Preparation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4302,7 +4355,7 @@ func (x *Preparation) String() string {
 func (*Preparation) ProtoMessage() {}
 
 func (x *Preparation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4315,7 +4368,7 @@ func (x *Preparation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preparation.ProtoReflect.Descriptor instead.
 func (*Preparation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Preparation) GetTargetReplicaId() string {
@@ -4406,7 +4459,7 @@ type WriteRight struct {
 
 func (x *WriteRight) Reset() {
 	*x = WriteRight{}
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4418,7 +4471,7 @@ func (x *WriteRight) String() string {
 func (*WriteRight) ProtoMessage() {}
 
 func (x *WriteRight) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4431,7 +4484,7 @@ func (x *WriteRight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRight.ProtoReflect.Descriptor instead.
 func (*WriteRight) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WriteRight) GetReplicaId() string {
@@ -4522,7 +4575,7 @@ type LineageEntry struct {
 
 func (x *LineageEntry) Reset() {
 	*x = LineageEntry{}
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4534,7 +4587,7 @@ func (x *LineageEntry) String() string {
 func (*LineageEntry) ProtoMessage() {}
 
 func (x *LineageEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4547,7 +4600,7 @@ func (x *LineageEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineageEntry.ProtoReflect.Descriptor instead.
 func (*LineageEntry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LineageEntry) GetEpoch() uint64 {
@@ -4609,7 +4662,7 @@ type Consent struct {
 
 func (x *Consent) Reset() {
 	*x = Consent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4621,7 +4674,7 @@ func (x *Consent) String() string {
 func (*Consent) ProtoMessage() {}
 
 func (x *Consent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4634,7 +4687,7 @@ func (x *Consent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consent.ProtoReflect.Descriptor instead.
 func (*Consent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Consent) GetMaxLoss() *durationpb.Duration {
@@ -4700,7 +4753,7 @@ type LossReport struct {
 
 func (x *LossReport) Reset() {
 	*x = LossReport{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4712,7 +4765,7 @@ func (x *LossReport) String() string {
 func (*LossReport) ProtoMessage() {}
 
 func (x *LossReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4725,7 +4778,7 @@ func (x *LossReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossReport.ProtoReflect.Descriptor instead.
 func (*LossReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LossReport) GetEpochFrom() uint64 {
@@ -4849,7 +4902,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +4914,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +4927,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -4939,7 +4992,7 @@ type LostSnapshot struct {
 
 func (x *LostSnapshot) Reset() {
 	*x = LostSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5004,7 @@ func (x *LostSnapshot) String() string {
 func (*LostSnapshot) ProtoMessage() {}
 
 func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4964,7 +5017,7 @@ func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostSnapshot.ProtoReflect.Descriptor instead.
 func (*LostSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LostSnapshot) GetSnapshotId() string {
@@ -5102,7 +5155,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5167,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5180,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Replica) GetId() string {
@@ -5525,7 +5578,7 @@ type FormerKeep struct {
 
 func (x *FormerKeep) Reset() {
 	*x = FormerKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5537,7 +5590,7 @@ func (x *FormerKeep) String() string {
 func (*FormerKeep) ProtoMessage() {}
 
 func (x *FormerKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5550,7 +5603,7 @@ func (x *FormerKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerKeep.ProtoReflect.Descriptor instead.
 func (*FormerKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FormerKeep) GetKeep() string {
@@ -5596,7 +5649,7 @@ type ManualReset struct {
 
 func (x *ManualReset) Reset() {
 	*x = ManualReset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5608,7 +5661,7 @@ func (x *ManualReset) String() string {
 func (*ManualReset) ProtoMessage() {}
 
 func (x *ManualReset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5621,7 +5674,7 @@ func (x *ManualReset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
 func (*ManualReset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ManualReset) GetStatus() Status {
@@ -5700,7 +5753,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5712,7 +5765,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5725,7 +5778,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -5931,7 +5984,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5943,7 +5996,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5956,7 +6009,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -6040,7 +6093,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6052,7 +6105,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6065,7 +6118,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -6129,7 +6182,7 @@ type KeepPolicy struct {
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6141,7 +6194,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6207,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -6207,7 +6260,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6219,7 +6272,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6232,7 +6285,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -6268,7 +6321,7 @@ type KeptPrefix struct {
 
 func (x *KeptPrefix) Reset() {
 	*x = KeptPrefix{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6280,7 +6333,7 @@ func (x *KeptPrefix) String() string {
 func (*KeptPrefix) ProtoMessage() {}
 
 func (x *KeptPrefix) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6293,7 +6346,7 @@ func (x *KeptPrefix) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptPrefix.ProtoReflect.Descriptor instead.
 func (*KeptPrefix) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *KeptPrefix) GetPrefix() string {
@@ -6321,7 +6374,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6333,7 +6386,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6346,7 +6399,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -6378,7 +6431,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6390,7 +6443,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6403,7 +6456,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -6466,7 +6519,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6478,7 +6531,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6491,7 +6544,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -6593,7 +6646,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6605,7 +6658,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6618,7 +6671,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -6775,7 +6828,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6787,7 +6840,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6800,7 +6853,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -6934,7 +6987,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6946,7 +6999,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6959,7 +7012,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -7020,7 +7073,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7032,7 +7085,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7045,7 +7098,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -7170,7 +7223,7 @@ type ManageFinding struct {
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7182,7 +7235,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7195,7 +7248,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -7505,7 +7558,7 @@ type SnapshotSeries struct {
 
 func (x *SnapshotSeries) Reset() {
 	*x = SnapshotSeries{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7517,7 +7570,7 @@ func (x *SnapshotSeries) String() string {
 func (*SnapshotSeries) ProtoMessage() {}
 
 func (x *SnapshotSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7530,7 +7583,7 @@ func (x *SnapshotSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSeries.ProtoReflect.Descriptor instead.
 func (*SnapshotSeries) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SnapshotSeries) GetPrefix() string {
@@ -7566,7 +7619,7 @@ type SyncoidSkip struct {
 
 func (x *SyncoidSkip) Reset() {
 	*x = SyncoidSkip{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7631,7 @@ func (x *SyncoidSkip) String() string {
 func (*SyncoidSkip) ProtoMessage() {}
 
 func (x *SyncoidSkip) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7644,7 @@ func (x *SyncoidSkip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncoidSkip.ProtoReflect.Descriptor instead.
 func (*SyncoidSkip) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SyncoidSkip) GetDataset() string {
@@ -7620,7 +7673,7 @@ type SnapshotNeed struct {
 
 func (x *SnapshotNeed) Reset() {
 	*x = SnapshotNeed{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7632,7 +7685,7 @@ func (x *SnapshotNeed) String() string {
 func (*SnapshotNeed) ProtoMessage() {}
 
 func (x *SnapshotNeed) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +7698,7 @@ func (x *SnapshotNeed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNeed.ProtoReflect.Descriptor instead.
 func (*SnapshotNeed) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SnapshotNeed) GetBytes() int64 {
@@ -7679,7 +7732,7 @@ type OfferPlan struct {
 
 func (x *OfferPlan) Reset() {
 	*x = OfferPlan{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7691,7 +7744,7 @@ func (x *OfferPlan) String() string {
 func (*OfferPlan) ProtoMessage() {}
 
 func (x *OfferPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7704,7 +7757,7 @@ func (x *OfferPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OfferPlan.ProtoReflect.Descriptor instead.
 func (*OfferPlan) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *OfferPlan) GetContinued() map[string]string {
@@ -7753,7 +7806,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7765,7 +7818,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7778,7 +7831,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -7839,7 +7892,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7851,7 +7904,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7864,7 +7917,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -7991,7 +8044,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8003,7 +8056,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8016,7 +8069,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Snapshot) GetId() string {
@@ -8202,7 +8255,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8214,7 +8267,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8227,7 +8280,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -8331,7 +8384,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8343,7 +8396,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8409,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AccessRule) GetId() string {
@@ -8470,7 +8523,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8482,7 +8535,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8495,7 +8548,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -8529,7 +8582,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8541,7 +8594,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8554,7 +8607,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -8585,7 +8638,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8597,7 +8650,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8610,7 +8663,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -8714,7 +8767,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +8779,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8739,7 +8792,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Host) GetId() string {
@@ -9021,7 +9074,7 @@ type SignOfLife struct {
 
 func (x *SignOfLife) Reset() {
 	*x = SignOfLife{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9033,7 +9086,7 @@ func (x *SignOfLife) String() string {
 func (*SignOfLife) ProtoMessage() {}
 
 func (x *SignOfLife) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9046,7 +9099,7 @@ func (x *SignOfLife) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOfLife.ProtoReflect.Descriptor instead.
 func (*SignOfLife) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SignOfLife) GetName() string {
@@ -9079,7 +9132,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9091,7 +9144,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9104,7 +9157,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DrainTarget) GetHostId() string {
@@ -9143,7 +9196,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9155,7 +9208,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9168,7 +9221,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -9238,7 +9291,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9250,7 +9303,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9263,7 +9316,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Pool) GetName() string {
@@ -9404,7 +9457,7 @@ type Reservations struct {
 
 func (x *Reservations) Reset() {
 	*x = Reservations{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9416,7 +9469,7 @@ func (x *Reservations) String() string {
 func (*Reservations) ProtoMessage() {}
 
 func (x *Reservations) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9429,7 +9482,7 @@ func (x *Reservations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservations.ProtoReflect.Descriptor instead.
 func (*Reservations) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Reservations) GetUnusedBytes() int64 {
@@ -9458,7 +9511,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9523,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9483,7 +9536,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Reservation) GetDataset() string {
@@ -9518,7 +9571,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9530,7 +9583,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9543,7 +9596,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -9587,7 +9640,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9599,7 +9652,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9612,7 +9665,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -9667,7 +9720,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9679,7 +9732,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9692,7 +9745,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -9736,7 +9789,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9748,7 +9801,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9761,7 +9814,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UserMessage) GetId() string {
@@ -9873,7 +9926,7 @@ type DiscardedRecord struct {
 
 func (x *DiscardedRecord) Reset() {
 	*x = DiscardedRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9885,7 +9938,7 @@ func (x *DiscardedRecord) String() string {
 func (*DiscardedRecord) ProtoMessage() {}
 
 func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[62]
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9898,7 +9951,7 @@ func (x *DiscardedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedRecord.ProtoReflect.Descriptor instead.
 func (*DiscardedRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DiscardedRecord) GetServer() string {
@@ -9948,7 +10001,7 @@ type DiscardedKeep struct {
 
 func (x *DiscardedKeep) Reset() {
 	*x = DiscardedKeep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9960,7 +10013,7 @@ func (x *DiscardedKeep) String() string {
 func (*DiscardedKeep) ProtoMessage() {}
 
 func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9973,7 +10026,7 @@ func (x *DiscardedKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardedKeep.ProtoReflect.Descriptor instead.
 func (*DiscardedKeep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DiscardedKeep) GetReplicaId() string {
@@ -10001,7 +10054,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10013,7 +10066,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10026,7 +10079,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -10055,7 +10108,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10067,7 +10120,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10080,7 +10133,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -10113,7 +10166,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10125,7 +10178,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10138,7 +10191,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -10165,7 +10218,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10177,7 +10230,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10190,7 +10243,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -10255,7 +10308,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10267,7 +10320,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	mi := &file_tarn_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10280,7 +10333,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -10310,7 +10363,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10322,7 +10375,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[69]
+	mi := &file_tarn_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10335,7 +10388,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -10372,7 +10425,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10384,7 +10437,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[70]
+	mi := &file_tarn_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10397,7 +10450,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -10466,7 +10519,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10478,7 +10531,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[71]
+	mi := &file_tarn_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10491,7 +10544,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -10636,7 +10689,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10648,7 +10701,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[72]
+	mi := &file_tarn_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10661,7 +10714,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -10719,7 +10772,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10731,7 +10784,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[73]
+	mi := &file_tarn_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10744,7 +10797,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *User) GetId() string {
@@ -10861,7 +10914,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10873,7 +10926,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[74]
+	mi := &file_tarn_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10886,7 +10939,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Lock) GetId() string {
@@ -10972,7 +11025,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10984,7 +11037,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[75]
+	mi := &file_tarn_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10997,7 +11050,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -11036,7 +11089,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11048,7 +11101,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[76]
+	mi := &file_tarn_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11061,7 +11114,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -11131,7 +11184,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11143,7 +11196,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[77]
+	mi := &file_tarn_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11156,7 +11209,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Promotion) GetOpId() string {
@@ -11274,7 +11327,7 @@ type PromotionStep struct {
 
 func (x *PromotionStep) Reset() {
 	*x = PromotionStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11286,7 +11339,7 @@ func (x *PromotionStep) String() string {
 func (*PromotionStep) ProtoMessage() {}
 
 func (x *PromotionStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[78]
+	mi := &file_tarn_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11299,7 +11352,7 @@ func (x *PromotionStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
 func (*PromotionStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PromotionStep) GetKind() PromotionStepKind {
@@ -11326,7 +11379,7 @@ type NextStep struct {
 
 func (x *NextStep) Reset() {
 	*x = NextStep{}
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11338,7 +11391,7 @@ func (x *NextStep) String() string {
 func (*NextStep) ProtoMessage() {}
 
 func (x *NextStep) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[79]
+	mi := &file_tarn_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11351,7 +11404,7 @@ func (x *NextStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
 func (*NextStep) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NextStep) GetText() string {
@@ -11379,7 +11432,7 @@ type Tree struct {
 
 func (x *Tree) Reset() {
 	*x = Tree{}
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11391,7 +11444,7 @@ func (x *Tree) String() string {
 func (*Tree) ProtoMessage() {}
 
 func (x *Tree) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[80]
+	mi := &file_tarn_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11404,7 +11457,7 @@ func (x *Tree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tree.ProtoReflect.Descriptor instead.
 func (*Tree) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Tree) GetExclude() []string {
@@ -11450,7 +11503,7 @@ type TreeContainer struct {
 
 func (x *TreeContainer) Reset() {
 	*x = TreeContainer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11462,7 +11515,7 @@ func (x *TreeContainer) String() string {
 func (*TreeContainer) ProtoMessage() {}
 
 func (x *TreeContainer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[81]
+	mi := &file_tarn_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11475,7 +11528,7 @@ func (x *TreeContainer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContainer.ProtoReflect.Descriptor instead.
 func (*TreeContainer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TreeContainer) GetName() string {
@@ -11539,7 +11592,7 @@ type TreeSurvey struct {
 
 func (x *TreeSurvey) Reset() {
 	*x = TreeSurvey{}
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11551,7 +11604,7 @@ func (x *TreeSurvey) String() string {
 func (*TreeSurvey) ProtoMessage() {}
 
 func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[82]
+	mi := &file_tarn_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11564,7 +11617,7 @@ func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
 func (*TreeSurvey) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TreeSurvey) GetFound() []*TreeDataset {
@@ -11701,7 +11754,7 @@ type LeftOutDataset struct {
 
 func (x *LeftOutDataset) Reset() {
 	*x = LeftOutDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11713,7 +11766,7 @@ func (x *LeftOutDataset) String() string {
 func (*LeftOutDataset) ProtoMessage() {}
 
 func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[83]
+	mi := &file_tarn_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11726,7 +11779,7 @@ func (x *LeftOutDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOutDataset.ProtoReflect.Descriptor instead.
 func (*LeftOutDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LeftOutDataset) GetDataset() string {
@@ -11770,7 +11823,7 @@ type TreeDataset struct {
 
 func (x *TreeDataset) Reset() {
 	*x = TreeDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11782,7 +11835,7 @@ func (x *TreeDataset) String() string {
 func (*TreeDataset) ProtoMessage() {}
 
 func (x *TreeDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[84]
+	mi := &file_tarn_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11795,7 +11848,7 @@ func (x *TreeDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
 func (*TreeDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TreeDataset) GetName() string {
@@ -11850,7 +11903,7 @@ type Offsite struct {
 
 func (x *Offsite) Reset() {
 	*x = Offsite{}
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11862,7 +11915,7 @@ func (x *Offsite) String() string {
 func (*Offsite) ProtoMessage() {}
 
 func (x *Offsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[85]
+	mi := &file_tarn_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11875,7 +11928,7 @@ func (x *Offsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offsite.ProtoReflect.Descriptor instead.
 func (*Offsite) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Offsite) GetRpo() *durationpb.Duration {
@@ -11960,7 +12013,7 @@ type DeletedSnapshot struct {
 
 func (x *DeletedSnapshot) Reset() {
 	*x = DeletedSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11972,7 +12025,7 @@ func (x *DeletedSnapshot) String() string {
 func (*DeletedSnapshot) ProtoMessage() {}
 
 func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[86]
+	mi := &file_tarn_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11985,7 +12038,7 @@ func (x *DeletedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedSnapshot.ProtoReflect.Descriptor instead.
 func (*DeletedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeletedSnapshot) GetId() string {
@@ -12014,7 +12067,7 @@ type RecoveryGoal struct {
 
 func (x *RecoveryGoal) Reset() {
 	*x = RecoveryGoal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12026,7 +12079,7 @@ func (x *RecoveryGoal) String() string {
 func (*RecoveryGoal) ProtoMessage() {}
 
 func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[87]
+	mi := &file_tarn_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12039,7 +12092,7 @@ func (x *RecoveryGoal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryGoal.ProtoReflect.Descriptor instead.
 func (*RecoveryGoal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RecoveryGoal) GetGuid() uint64 {
@@ -12079,7 +12132,7 @@ type CopyLabel struct {
 
 func (x *CopyLabel) Reset() {
 	*x = CopyLabel{}
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12091,7 +12144,7 @@ func (x *CopyLabel) String() string {
 func (*CopyLabel) ProtoMessage() {}
 
 func (x *CopyLabel) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[88]
+	mi := &file_tarn_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12104,7 +12157,7 @@ func (x *CopyLabel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLabel.ProtoReflect.Descriptor instead.
 func (*CopyLabel) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CopyLabel) GetName() string {
@@ -12196,7 +12249,7 @@ type HeldOrder struct {
 
 func (x *HeldOrder) Reset() {
 	*x = HeldOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12208,7 +12261,7 @@ func (x *HeldOrder) String() string {
 func (*HeldOrder) ProtoMessage() {}
 
 func (x *HeldOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[89]
+	mi := &file_tarn_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12221,7 +12274,7 @@ func (x *HeldOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldOrder.ProtoReflect.Descriptor instead.
 func (*HeldOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *HeldOrder) GetKind() HeldOrderKind {
@@ -12290,7 +12343,7 @@ type RecordedDataset struct {
 
 func (x *RecordedDataset) Reset() {
 	*x = RecordedDataset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12302,7 +12355,7 @@ func (x *RecordedDataset) String() string {
 func (*RecordedDataset) ProtoMessage() {}
 
 func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[90]
+	mi := &file_tarn_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12315,7 +12368,7 @@ func (x *RecordedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedDataset.ProtoReflect.Descriptor instead.
 func (*RecordedDataset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RecordedDataset) GetName() string {
@@ -12371,7 +12424,7 @@ type MemberStay struct {
 
 func (x *MemberStay) Reset() {
 	*x = MemberStay{}
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12383,7 +12436,7 @@ func (x *MemberStay) String() string {
 func (*MemberStay) ProtoMessage() {}
 
 func (x *MemberStay) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[91]
+	mi := &file_tarn_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12396,7 +12449,7 @@ func (x *MemberStay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStay.ProtoReflect.Descriptor instead.
 func (*MemberStay) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *MemberStay) GetMember() string {
@@ -12448,7 +12501,7 @@ type CheckRecoveryRequest struct {
 
 func (x *CheckRecoveryRequest) Reset() {
 	*x = CheckRecoveryRequest{}
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12460,7 +12513,7 @@ func (x *CheckRecoveryRequest) String() string {
 func (*CheckRecoveryRequest) ProtoMessage() {}
 
 func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[92]
+	mi := &file_tarn_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12473,7 +12526,7 @@ func (x *CheckRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CheckRecoveryRequest) GetHost() string {
@@ -12508,7 +12561,7 @@ type ExpectedState struct {
 
 func (x *ExpectedState) Reset() {
 	*x = ExpectedState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12520,7 +12573,7 @@ func (x *ExpectedState) String() string {
 func (*ExpectedState) ProtoMessage() {}
 
 func (x *ExpectedState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[93]
+	mi := &file_tarn_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12533,7 +12586,7 @@ func (x *ExpectedState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedState.ProtoReflect.Descriptor instead.
 func (*ExpectedState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ExpectedState) GetDataset() string {
@@ -12560,7 +12613,7 @@ type CheckRecoveryResponse struct {
 
 func (x *CheckRecoveryResponse) Reset() {
 	*x = CheckRecoveryResponse{}
-	mi := &file_tarn_v1_types_proto_msgTypes[94]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12572,7 +12625,7 @@ func (x *CheckRecoveryResponse) String() string {
 func (*CheckRecoveryResponse) ProtoMessage() {}
 
 func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[94]
+	mi := &file_tarn_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12585,7 +12638,7 @@ func (x *CheckRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*CheckRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CheckRecoveryResponse) GetMissing() []string {
@@ -12612,7 +12665,7 @@ type PoolIntegrity struct {
 
 func (x *PoolIntegrity) Reset() {
 	*x = PoolIntegrity{}
-	mi := &file_tarn_v1_types_proto_msgTypes[95]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12624,7 +12677,7 @@ func (x *PoolIntegrity) String() string {
 func (*PoolIntegrity) ProtoMessage() {}
 
 func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[95]
+	mi := &file_tarn_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12637,7 +12690,7 @@ func (x *PoolIntegrity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolIntegrity.ProtoReflect.Descriptor instead.
 func (*PoolIntegrity) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PoolIntegrity) GetPool() string {
@@ -12688,7 +12741,7 @@ type OverdueBackup struct {
 
 func (x *OverdueBackup) Reset() {
 	*x = OverdueBackup{}
-	mi := &file_tarn_v1_types_proto_msgTypes[96]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12700,7 +12753,7 @@ func (x *OverdueBackup) String() string {
 func (*OverdueBackup) ProtoMessage() {}
 
 func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[96]
+	mi := &file_tarn_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12713,7 +12766,7 @@ func (x *OverdueBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueBackup.ProtoReflect.Descriptor instead.
 func (*OverdueBackup) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *OverdueBackup) GetSince() *timestamppb.Timestamp {
@@ -12742,7 +12795,7 @@ type RemovalCheck struct {
 
 func (x *RemovalCheck) Reset() {
 	*x = RemovalCheck{}
-	mi := &file_tarn_v1_types_proto_msgTypes[97]
+	mi := &file_tarn_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12754,7 +12807,7 @@ func (x *RemovalCheck) String() string {
 func (*RemovalCheck) ProtoMessage() {}
 
 func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[97]
+	mi := &file_tarn_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12767,7 +12820,7 @@ func (x *RemovalCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalCheck.ProtoReflect.Descriptor instead.
 func (*RemovalCheck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RemovalCheck) GetChallenge() uint64 {
@@ -12796,7 +12849,7 @@ type Pin struct {
 
 func (x *Pin) Reset() {
 	*x = Pin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[98]
+	mi := &file_tarn_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12808,7 +12861,7 @@ func (x *Pin) String() string {
 func (*Pin) ProtoMessage() {}
 
 func (x *Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[98]
+	mi := &file_tarn_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12821,7 +12874,7 @@ func (x *Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pin.ProtoReflect.Descriptor instead.
 func (*Pin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Pin) GetGuid() uint64 {
@@ -12855,7 +12908,7 @@ type QueuedPromotion struct {
 
 func (x *QueuedPromotion) Reset() {
 	*x = QueuedPromotion{}
-	mi := &file_tarn_v1_types_proto_msgTypes[99]
+	mi := &file_tarn_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12867,7 +12920,7 @@ func (x *QueuedPromotion) String() string {
 func (*QueuedPromotion) ProtoMessage() {}
 
 func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[99]
+	mi := &file_tarn_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12880,7 +12933,7 @@ func (x *QueuedPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedPromotion.ProtoReflect.Descriptor instead.
 func (*QueuedPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *QueuedPromotion) GetOpId() string {
@@ -12936,7 +12989,7 @@ type Pledging struct {
 
 func (x *Pledging) Reset() {
 	*x = Pledging{}
-	mi := &file_tarn_v1_types_proto_msgTypes[100]
+	mi := &file_tarn_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12948,7 +13001,7 @@ func (x *Pledging) String() string {
 func (*Pledging) ProtoMessage() {}
 
 func (x *Pledging) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[100]
+	mi := &file_tarn_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12961,7 +13014,7 @@ func (x *Pledging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pledging.ProtoReflect.Descriptor instead.
 func (*Pledging) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Pledging) GetVersion() string {
@@ -13005,7 +13058,7 @@ type DiskTrouble struct {
 
 func (x *DiskTrouble) Reset() {
 	*x = DiskTrouble{}
-	mi := &file_tarn_v1_types_proto_msgTypes[101]
+	mi := &file_tarn_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13017,7 +13070,7 @@ func (x *DiskTrouble) String() string {
 func (*DiskTrouble) ProtoMessage() {}
 
 func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[101]
+	mi := &file_tarn_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13030,7 +13083,7 @@ func (x *DiskTrouble) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskTrouble.ProtoReflect.Descriptor instead.
 func (*DiskTrouble) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *DiskTrouble) GetFault() DiskFault {
@@ -13077,7 +13130,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x16\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd0\x16\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -13156,10 +13209,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aG\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1ad\n" +
 	"\x19FormerMemberPoliciesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x88\x02\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x121\n" +
+	"\x05value\x18\x02 \x01(\v2\x1b.tarn.v1.FormerMemberPolicyR\x05value:\x028\x01\"[\n" +
+	"\x12FormerMemberPolicy\x12\x19\n" +
+	"\bof_share\x18\x01 \x01(\tR\aofShare\x12*\n" +
+	"\x11of_active_replica\x18\x02 \x01(\tR\x0fofActiveReplica\"\x88\x02\n" +
 	"\n" +
 	"WantedCopy\x12\x17\n" +
 	"\ato_host\x18\x01 \x01(\tR\x06toHost\x12\x14\n" +
@@ -14512,7 +14568,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -14549,388 +14605,390 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(DiskFault)(0),                // 32: tarn.v1.DiskFault
 	(*ShareType)(nil),             // 33: tarn.v1.ShareType
 	(*Share)(nil),                 // 34: tarn.v1.Share
-	(*WantedCopy)(nil),            // 35: tarn.v1.WantedCopy
-	(*Mirror)(nil),                // 36: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 37: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 38: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 39: tarn.v1.ReplicaHistory
-	(*MemberPolicy)(nil),          // 40: tarn.v1.MemberPolicy
-	(*HistoryExtent)(nil),         // 41: tarn.v1.HistoryExtent
-	(*StateList)(nil),             // 42: tarn.v1.StateList
-	(*HistoryState)(nil),          // 43: tarn.v1.HistoryState
-	(*Serving)(nil),               // 44: tarn.v1.Serving
-	(*Fencing)(nil),               // 45: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 46: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 47: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 48: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 49: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 50: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 51: tarn.v1.Consent
-	(*LossReport)(nil),            // 52: tarn.v1.LossReport
-	(*Loss)(nil),                  // 53: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 54: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 55: tarn.v1.Replica
-	(*FormerKeep)(nil),            // 56: tarn.v1.FormerKeep
-	(*ManualReset)(nil),           // 57: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 58: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 59: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 60: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 61: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 62: tarn.v1.KeepRule
-	(*KeptPrefix)(nil),            // 63: tarn.v1.KeptPrefix
-	(*RetentionCause)(nil),        // 64: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 65: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 66: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 67: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 68: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 69: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 70: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 71: tarn.v1.ManageFinding
-	(*SnapshotSeries)(nil),        // 72: tarn.v1.SnapshotSeries
-	(*SyncoidSkip)(nil),           // 73: tarn.v1.SyncoidSkip
-	(*SnapshotNeed)(nil),          // 74: tarn.v1.SnapshotNeed
-	(*OfferPlan)(nil),             // 75: tarn.v1.OfferPlan
-	(*BaseFinding)(nil),           // 76: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 77: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 78: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 79: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 80: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 81: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 82: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 83: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 84: tarn.v1.Host
-	(*SignOfLife)(nil),            // 85: tarn.v1.SignOfLife
-	(*DrainTarget)(nil),           // 86: tarn.v1.DrainTarget
-	(*HeldSetting)(nil),           // 87: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 88: tarn.v1.Pool
-	(*Reservations)(nil),          // 89: tarn.v1.Reservations
-	(*Reservation)(nil),           // 90: tarn.v1.Reservation
-	(*AvailabilityZone)(nil),      // 91: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 92: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 93: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 94: tarn.v1.UserMessage
-	(*DiscardedRecord)(nil),       // 95: tarn.v1.DiscardedRecord
-	(*DiscardedKeep)(nil),         // 96: tarn.v1.DiscardedKeep
-	(*FieldViolation)(nil),        // 97: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 98: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 99: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 100: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 101: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 102: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 103: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 104: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 105: tarn.v1.AuditLink
-	(*User)(nil),                  // 106: tarn.v1.User
-	(*Lock)(nil),                  // 107: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 108: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 109: tarn.v1.ReplicaServer
-	(*Promotion)(nil),             // 110: tarn.v1.Promotion
-	(*PromotionStep)(nil),         // 111: tarn.v1.PromotionStep
-	(*NextStep)(nil),              // 112: tarn.v1.NextStep
-	(*Tree)(nil),                  // 113: tarn.v1.Tree
-	(*TreeContainer)(nil),         // 114: tarn.v1.TreeContainer
-	(*TreeSurvey)(nil),            // 115: tarn.v1.TreeSurvey
-	(*LeftOutDataset)(nil),        // 116: tarn.v1.LeftOutDataset
-	(*TreeDataset)(nil),           // 117: tarn.v1.TreeDataset
-	(*Offsite)(nil),               // 118: tarn.v1.Offsite
-	(*DeletedSnapshot)(nil),       // 119: tarn.v1.DeletedSnapshot
-	(*RecoveryGoal)(nil),          // 120: tarn.v1.RecoveryGoal
-	(*CopyLabel)(nil),             // 121: tarn.v1.CopyLabel
-	(*HeldOrder)(nil),             // 122: tarn.v1.HeldOrder
-	(*RecordedDataset)(nil),       // 123: tarn.v1.RecordedDataset
-	(*MemberStay)(nil),            // 124: tarn.v1.MemberStay
-	(*CheckRecoveryRequest)(nil),  // 125: tarn.v1.CheckRecoveryRequest
-	(*ExpectedState)(nil),         // 126: tarn.v1.ExpectedState
-	(*CheckRecoveryResponse)(nil), // 127: tarn.v1.CheckRecoveryResponse
-	(*PoolIntegrity)(nil),         // 128: tarn.v1.PoolIntegrity
-	(*OverdueBackup)(nil),         // 129: tarn.v1.OverdueBackup
-	(*RemovalCheck)(nil),          // 130: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 131: tarn.v1.Pin
-	(*QueuedPromotion)(nil),       // 132: tarn.v1.QueuedPromotion
-	(*Pledging)(nil),              // 133: tarn.v1.Pledging
-	(*DiskTrouble)(nil),           // 134: tarn.v1.DiskTrouble
-	nil,                           // 135: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 136: tarn.v1.Share.MetadataEntry
-	nil,                           // 137: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 138: tarn.v1.Share.FormerMemberPoliciesEntry
-	nil,                           // 139: tarn.v1.Replica.MetadataEntry
-	nil,                           // 140: tarn.v1.OfferPlan.ContinuedEntry
-	nil,                           // 141: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 142: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 143: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 144: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 145: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 146: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 147: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 148: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 149: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 150: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 151: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 152: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 153: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 154: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 155: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 156: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 157: tarn.v1.PlannedMove
+	(*FormerMemberPolicy)(nil),    // 35: tarn.v1.FormerMemberPolicy
+	(*WantedCopy)(nil),            // 36: tarn.v1.WantedCopy
+	(*Mirror)(nil),                // 37: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 38: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 39: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 40: tarn.v1.ReplicaHistory
+	(*MemberPolicy)(nil),          // 41: tarn.v1.MemberPolicy
+	(*HistoryExtent)(nil),         // 42: tarn.v1.HistoryExtent
+	(*StateList)(nil),             // 43: tarn.v1.StateList
+	(*HistoryState)(nil),          // 44: tarn.v1.HistoryState
+	(*Serving)(nil),               // 45: tarn.v1.Serving
+	(*Fencing)(nil),               // 46: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 47: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 48: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 49: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 50: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 51: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 52: tarn.v1.Consent
+	(*LossReport)(nil),            // 53: tarn.v1.LossReport
+	(*Loss)(nil),                  // 54: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 55: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 56: tarn.v1.Replica
+	(*FormerKeep)(nil),            // 57: tarn.v1.FormerKeep
+	(*ManualReset)(nil),           // 58: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 59: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 60: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 61: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 62: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 63: tarn.v1.KeepRule
+	(*KeptPrefix)(nil),            // 64: tarn.v1.KeptPrefix
+	(*RetentionCause)(nil),        // 65: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 66: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 67: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 68: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 69: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 70: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 71: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 72: tarn.v1.ManageFinding
+	(*SnapshotSeries)(nil),        // 73: tarn.v1.SnapshotSeries
+	(*SyncoidSkip)(nil),           // 74: tarn.v1.SyncoidSkip
+	(*SnapshotNeed)(nil),          // 75: tarn.v1.SnapshotNeed
+	(*OfferPlan)(nil),             // 76: tarn.v1.OfferPlan
+	(*BaseFinding)(nil),           // 77: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 78: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 79: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 80: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 81: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 82: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 83: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 84: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 85: tarn.v1.Host
+	(*SignOfLife)(nil),            // 86: tarn.v1.SignOfLife
+	(*DrainTarget)(nil),           // 87: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 88: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 89: tarn.v1.Pool
+	(*Reservations)(nil),          // 90: tarn.v1.Reservations
+	(*Reservation)(nil),           // 91: tarn.v1.Reservation
+	(*AvailabilityZone)(nil),      // 92: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 93: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 94: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 95: tarn.v1.UserMessage
+	(*DiscardedRecord)(nil),       // 96: tarn.v1.DiscardedRecord
+	(*DiscardedKeep)(nil),         // 97: tarn.v1.DiscardedKeep
+	(*FieldViolation)(nil),        // 98: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 99: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 100: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 101: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 102: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 103: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 104: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 105: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 106: tarn.v1.AuditLink
+	(*User)(nil),                  // 107: tarn.v1.User
+	(*Lock)(nil),                  // 108: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 109: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 110: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 111: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 112: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 113: tarn.v1.NextStep
+	(*Tree)(nil),                  // 114: tarn.v1.Tree
+	(*TreeContainer)(nil),         // 115: tarn.v1.TreeContainer
+	(*TreeSurvey)(nil),            // 116: tarn.v1.TreeSurvey
+	(*LeftOutDataset)(nil),        // 117: tarn.v1.LeftOutDataset
+	(*TreeDataset)(nil),           // 118: tarn.v1.TreeDataset
+	(*Offsite)(nil),               // 119: tarn.v1.Offsite
+	(*DeletedSnapshot)(nil),       // 120: tarn.v1.DeletedSnapshot
+	(*RecoveryGoal)(nil),          // 121: tarn.v1.RecoveryGoal
+	(*CopyLabel)(nil),             // 122: tarn.v1.CopyLabel
+	(*HeldOrder)(nil),             // 123: tarn.v1.HeldOrder
+	(*RecordedDataset)(nil),       // 124: tarn.v1.RecordedDataset
+	(*MemberStay)(nil),            // 125: tarn.v1.MemberStay
+	(*CheckRecoveryRequest)(nil),  // 126: tarn.v1.CheckRecoveryRequest
+	(*ExpectedState)(nil),         // 127: tarn.v1.ExpectedState
+	(*CheckRecoveryResponse)(nil), // 128: tarn.v1.CheckRecoveryResponse
+	(*PoolIntegrity)(nil),         // 129: tarn.v1.PoolIntegrity
+	(*OverdueBackup)(nil),         // 130: tarn.v1.OverdueBackup
+	(*RemovalCheck)(nil),          // 131: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 132: tarn.v1.Pin
+	(*QueuedPromotion)(nil),       // 133: tarn.v1.QueuedPromotion
+	(*Pledging)(nil),              // 134: tarn.v1.Pledging
+	(*DiskTrouble)(nil),           // 135: tarn.v1.DiskTrouble
+	nil,                           // 136: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 137: tarn.v1.Share.MetadataEntry
+	nil,                           // 138: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 139: tarn.v1.Share.FormerMemberPoliciesEntry
+	nil,                           // 140: tarn.v1.Replica.MetadataEntry
+	nil,                           // 141: tarn.v1.OfferPlan.ContinuedEntry
+	nil,                           // 142: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 143: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 144: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 145: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 146: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 147: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 148: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 149: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 150: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 151: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 152: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 153: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 154: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 155: google.protobuf.Duration
+	(*ClientAccess)(nil),          // 156: tarn.v1.ClientAccess
+	(*Ways)(nil),                  // 157: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 158: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	135, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	153, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	153, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	136, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	154, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	154, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	136, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	154, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	153, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	153, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	45,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	137, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	155, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	154, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	154, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	46,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	137, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	53,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	53,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	153, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	138, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	54,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	54,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
+	154, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	77,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	44,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	108, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	38,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	39,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	36,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	110, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	113, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	153, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
-	35,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
-	124, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
-	138, // 27: tarn.v1.Share.former_member_policies:type_name -> tarn.v1.Share.FormerMemberPoliciesEntry
-	155, // 28: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
-	37,  // 29: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	78,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	45,  // 17: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	109, // 18: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	39,  // 19: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	40,  // 20: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	37,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	111, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	114, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	154, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	36,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
+	125, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
+	139, // 27: tarn.v1.Share.former_member_policies:type_name -> tarn.v1.Share.FormerMemberPoliciesEntry
+	156, // 28: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	38,  // 29: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
 	3,   // 30: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	153, // 31: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	41,  // 32: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	56,  // 33: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	40,  // 34: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
-	153, // 35: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	42,  // 36: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	153, // 37: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	154, // 31: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	42,  // 32: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	57,  // 33: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	41,  // 34: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
+	154, // 35: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	43,  // 36: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	154, // 37: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	4,   // 38: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	5,   // 39: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	6,   // 40: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	153, // 41: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	154, // 41: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	7,   // 42: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	8,   // 43: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	9,   // 44: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	51,  // 45: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	52,  // 46: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	153, // 47: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	50,  // 48: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	48,  // 49: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	47,  // 50: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	153, // 51: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	46,  // 52: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	49,  // 53: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	52,  // 45: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	53,  // 46: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	154, // 47: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	51,  // 48: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	49,  // 49: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	48,  // 50: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	154, // 51: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	47,  // 52: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	50,  // 53: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
 	26,  // 54: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	120, // 55: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	133, // 56: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	153, // 57: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	68,  // 58: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	153, // 59: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	153, // 60: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	153, // 61: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	51,  // 62: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	47,  // 63: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	121, // 55: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	134, // 56: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	154, // 57: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	69,  // 58: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	154, // 59: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	154, // 60: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	154, // 61: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	52,  // 62: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	48,  // 63: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	9,   // 64: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	153, // 65: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	154, // 65: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	11,  // 66: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	10,  // 67: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
 	23,  // 68: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	153, // 69: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	153, // 70: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	154, // 71: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	153, // 72: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	154, // 73: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	54,  // 74: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	153, // 75: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	154, // 76: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	153, // 77: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	52,  // 78: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	67,  // 79: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	53,  // 80: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	154, // 69: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	154, // 70: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	155, // 71: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	154, // 72: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	155, // 73: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	55,  // 74: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	154, // 75: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	155, // 76: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	154, // 77: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	53,  // 78: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	68,  // 79: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	54,  // 80: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
 	0,   // 81: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 82: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	153, // 83: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	153, // 84: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	153, // 85: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	139, // 86: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	77,  // 87: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	82,  // 88: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	153, // 89: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	60,  // 90: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	67,  // 91: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	58,  // 92: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	109, // 93: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	153, // 94: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	57,  // 95: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	118, // 96: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	56,  // 97: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	128, // 98: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	130, // 99: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	131, // 100: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	132, // 101: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	119, // 102: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	154, // 83: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	154, // 84: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 85: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	140, // 86: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	78,  // 87: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	83,  // 88: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	154, // 89: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 90: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	68,  // 91: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	59,  // 92: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	110, // 93: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	154, // 94: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	58,  // 95: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	119, // 96: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	57,  // 97: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	129, // 98: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	131, // 99: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	132, // 100: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	133, // 101: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	120, // 102: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
 	12,  // 103: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	153, // 104: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	154, // 104: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
 	0,   // 105: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
 	1,   // 106: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	153, // 107: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	153, // 108: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	154, // 109: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	59,  // 110: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	154, // 107: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	154, // 108: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	155, // 109: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	60,  // 110: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	20,  // 111: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	153, // 112: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	60,  // 113: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	154, // 112: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 113: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	13,  // 114: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	41,  // 115: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	116, // 116: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	42,  // 115: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	117, // 116: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
 	31,  // 117: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	154, // 118: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	154, // 119: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	155, // 118: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	155, // 119: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	14,  // 120: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	153, // 121: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	62,  // 122: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	153, // 123: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	63,  // 124: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	154, // 125: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	154, // 126: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	153, // 127: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	153, // 128: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	154, // 121: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	63,  // 122: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	154, // 123: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	64,  // 124: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
+	155, // 125: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	155, // 126: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	154, // 127: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	154, // 128: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
 	15,  // 129: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	153, // 130: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	64,  // 131: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	153, // 132: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	65,  // 133: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	153, // 134: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	153, // 135: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	68,  // 136: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	154, // 130: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 131: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	154, // 132: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	66,  // 133: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	154, // 134: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	154, // 135: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	69,  // 136: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
 	16,  // 137: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	153, // 138: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	67,  // 139: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	70,  // 140: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	153, // 141: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	153, // 142: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	153, // 143: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	115, // 144: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	156, // 145: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	72,  // 146: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
-	73,  // 147: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
-	74,  // 148: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
-	140, // 149: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
-	153, // 150: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	153, // 151: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	153, // 152: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 138: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	68,  // 139: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	71,  // 140: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	154, // 141: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	154, // 142: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	154, // 143: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	116, // 144: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	157, // 145: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	73,  // 146: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
+	74,  // 147: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
+	75,  // 148: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
+	141, // 149: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
+	154, // 150: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	154, // 151: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	154, // 152: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
 	1,   // 153: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	141, // 154: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	153, // 155: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	153, // 156: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	153, // 157: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	142, // 154: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	154, // 155: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	154, // 156: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 157: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
 	0,   // 158: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
 	0,   // 159: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
 	0,   // 160: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	153, // 161: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	153, // 162: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 161: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	154, // 162: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
 	17,  // 163: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	142, // 164: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	153, // 165: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	153, // 166: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	143, // 164: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	154, // 165: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	154, // 166: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
 	18,  // 167: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	143, // 168: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	153, // 169: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	88,  // 170: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	144, // 168: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	154, // 169: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	89,  // 170: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
 	23,  // 171: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
 	21,  // 172: tarn.v1.Host.state:type_name -> tarn.v1.HostState
 	22,  // 173: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	153, // 174: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	153, // 175: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	144, // 176: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	68,  // 177: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	153, // 178: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	154, // 174: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	154, // 175: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	145, // 176: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	69,  // 177: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	154, // 178: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
 	23,  // 179: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	153, // 180: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	83,  // 181: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	153, // 182: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	87,  // 183: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	86,  // 184: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	157, // 185: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	153, // 186: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	128, // 187: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	85,  // 188: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	154, // 180: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	84,  // 181: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	154, // 182: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	88,  // 183: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	87,  // 184: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	158, // 185: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	154, // 186: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	129, // 187: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	86,  // 188: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
 	2,   // 189: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	145, // 190: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	89,  // 191: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
-	90,  // 192: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
-	153, // 193: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	146, // 194: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	153, // 195: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	153, // 196: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	95,  // 197: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	96,  // 198: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	147, // 199: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	154, // 200: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	154, // 201: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	146, // 190: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	90,  // 191: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	91,  // 192: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	154, // 193: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	147, // 194: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	154, // 195: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	154, // 196: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 197: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	97,  // 198: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	148, // 199: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	155, // 200: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	155, // 201: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
 	24,  // 202: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	154, // 203: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	52,  // 204: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	85,  // 205: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	102, // 206: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	148, // 207: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	153, // 208: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	153, // 209: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	153, // 210: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	153, // 211: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	154, // 212: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	153, // 213: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	155, // 203: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	53,  // 204: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	86,  // 205: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	103, // 206: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	149, // 207: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	154, // 208: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	154, // 209: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	154, // 210: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	154, // 211: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	155, // 212: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	154, // 213: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
 	25,  // 214: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	153, // 215: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	153, // 216: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	153, // 217: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	154, // 215: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	154, // 216: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 217: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
 	8,   // 218: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	111, // 219: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	112, // 219: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
 	28,  // 220: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	153, // 221: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	154, // 221: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
 	9,   // 222: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	52,  // 223: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	53,  // 223: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
 	10,  // 224: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
 	27,  // 225: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	153, // 226: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	114, // 227: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	149, // 228: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	117, // 229: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	150, // 230: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	114, // 231: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	116, // 232: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	154, // 233: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	153, // 234: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	119, // 235: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	153, // 236: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	113, // 237: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	151, // 238: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	154, // 226: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	115, // 227: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	150, // 228: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	118, // 229: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	151, // 230: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	115, // 231: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	117, // 232: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	155, // 233: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	154, // 234: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	120, // 235: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	154, // 236: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	114, // 237: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	152, // 238: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
 	29,  // 239: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	153, // 240: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	152, // 241: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	126, // 242: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	120, // 243: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	153, // 244: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	154, // 240: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	153, // 241: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	127, // 242: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	121, // 243: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	154, // 244: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
 	30,  // 245: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	153, // 246: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	153, // 247: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	153, // 248: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	154, // 249: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	154, // 246: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	154, // 247: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	154, // 248: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	155, // 249: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
 	32,  // 250: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	53,  // 251: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	252, // [252:252] is the sub-list for method output_type
-	252, // [252:252] is the sub-list for method input_type
-	252, // [252:252] is the sub-list for extension type_name
-	252, // [252:252] is the sub-list for extension extendee
-	0,   // [0:252] is the sub-list for field type_name
+	35,  // 251: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
+	54,  // 252: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	253, // [253:253] is the sub-list for method output_type
+	253, // [253:253] is the sub-list for method input_type
+	253, // [253:253] is the sub-list for extension type_name
+	253, // [253:253] is the sub-list for extension extendee
+	0,   // [0:253] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -14940,15 +14998,15 @@ func file_tarn_v1_types_proto_init() {
 	}
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
-	file_tarn_v1_types_proto_msgTypes[38].OneofWrappers = []any{}
-	file_tarn_v1_types_proto_msgTypes[44].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[39].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      33,
-			NumMessages:   120,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
