@@ -171,6 +171,10 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, report *ta
 	default:
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
+	if f.kind == tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK && s.GetFencing().GetTargetReplicaId() != "" { // another would be refused
+		t.addProblem(f, "%s has newer data than the active replica, which was rolled back. A promotion is running: see `tarn share show %s`.", t.replicaText(s, r), t.shareRef(s))
+		return
+	}
 	if e != nil && isCatchingUp(report) { // the advice of the stored error could now do harm
 		t.addProblem(f, "%s had an error, and is catching up. See `tarn replica show %s`.", t.replicaText(s, r), t.replicaRef(s, r))
 		return

@@ -192,6 +192,7 @@ func (w *world) acknowledge(args []string) error {
 func (w *world) purge(args []string) error {
 	group := w.oracle.share(args[0]).GetId()
 	list, err := ask(w, w.api.Replicas.ListDivergentCopies, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
+	w.oracle.checkHistory() // a copy may have been put aside since the last look
 	for _, d := range list.GetDivergentCopies() {
 		if cmp.Or(d.GetGroupId(), d.GetShareId()) == group {
 			w.oracle.settleLosses(w.oracle.shareWith(group))

@@ -108,6 +108,9 @@ func (o *oracle) checkUsersSnapshots() error {
 		if s := o.history.states[guid]; s != nil && s.prunedOnOwner { // perhaps before the log had its GUID
 			promised = false
 		}
+		if owner := o.shareWith(snap.GetShareId()).GetFencing().GetOwnerReplicaId(); snap.GetFromHistory() && o.history.wereLocal[owner] {
+			promised = false // it may have skipped that state
+		}
 		if snap.GetDeleting() || status == tarnv1.Status_STATUS_ERROR && !promised {
 			continue
 		}
@@ -118,7 +121,7 @@ func (o *oracle) checkUsersSnapshots() error {
 			states := o.history.statesOf(r)
 			isPast := o.history.states[guid] != nil && newest(states) != o.history.states[guid].version
 			isDue := r.GetOffsite() == nil || isPast && !snap.GetFromHistory()
-			if isDue && !slices.ContainsFunc(states, func(h *holding) bool { return h.guid == guid }) {
+			if mayLack := snap.GetFromHistory() && o.history.wereLocal[r.GetId()]; isDue && !mayLack && !slices.ContainsFunc(states, func(h *holding) bool { return h.guid == guid }) {
 				return fmt.Errorf("%s lacks the snapshot %s of %s", o.placeOf(r), snap.GetName(), o.nameOf(snap.GetShareId()))
 			}
 		}

@@ -23,8 +23,9 @@ type history struct {
 	inherited []*holding
 	// discarded has the versions that people have destroyed.
 	discarded []*version
-	// localCopies, wereActive and deliveries are by replica.
+	// localCopies, wereLocal, wereActive and deliveries are by replica.
 	localCopies map[string]bool
+	wereLocal   map[string]bool
 	wereActive  map[string]bool
 	deliveries  map[string]*delivery
 	// lastDeleting has, by replica, when the log last said that it is being deleted or drained.
@@ -50,7 +51,7 @@ func newHistory() history {
 	return history{
 		states: map[zfs.GUID]*state{}, policies: map[string][]*policy{}, usersSnapshots: map[zfs.GUID]usersSnapshot{},
 		deliveries: map[string]*delivery{}, localCopies: map[string]bool{}, keptStates: map[zfs.GUID]bool{},
-		wereActive: map[string]bool{}, lastDeleting: map[string]time.Time{}, offered: map[zfs.GUID]bool{},
+		wereLocal: map[string]bool{}, wereActive: map[string]bool{}, lastDeleting: map[string]time.Time{}, offered: map[zfs.GUID]bool{},
 	}
 }
 

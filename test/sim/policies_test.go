@@ -85,6 +85,7 @@ type policy struct {
 func (o *oracle) notePolicies() {
 	for r := range o.log.Replicas() {
 		o.history.localCopies[r.GetId()] = r.GetOffsite().GetLocal()
+		o.history.wereLocal[r.GetId()] = o.history.wereLocal[r.GetId()] || r.GetOffsite().GetLocal()
 		share, _ := o.log.Share(r.GetShareId())
 		if !slices.Contains(share.GetOwnSpecKeys(), "tarn:keep") {
 			share, _ = o.log.Share(o.groupOf(r.GetShareId()))
