@@ -239,6 +239,9 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 		return err
 	}
 	f.marks, f.received, f.ds.ReadOnly = m, received, a.readOnly || f.ds.ReadOnly && !a.writable
+	if m.Role == inventory.RoleFenced {
+		w.s.fencedAt = w.s.head().GUID
+	}
 	w.s.touched = w.s.touched || demotes(w.s.a) // the count of written bytes is certain only after a transaction group
 	if a.writable {
 		return w.checkMountWritable(ctx)

@@ -175,6 +175,7 @@ func TestIdleOwnerGoesOnAfterACancelledPromotionAndPruning(t *testing.T) {
 		4s promote a s2
 		110ms isolate s1
 		3s cancel a
+		0s tool-snapshot s1
 		1s mend-links
 		70s wait
 	`)
