@@ -3,7 +3,6 @@ package inplace
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path"
 	"slices"
@@ -54,13 +53,31 @@ func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
 		}
 		all[key] = m
 	}
-	maps.DeleteFunc(all, func(_ string, m replicaMounts) bool {
-		return m.guest && !strings.HasPrefix(m.home, all[m.replica].home+"/")
-	})
+	settleGuests(all)
 	return all
 }
 
-// replicaOf returns the replica that a dataset is, or whose guest it is. inPlace has the ids by dataset.
+// settleGuests gives each guest to the innermost replica that it is mounted in, and drops those outside of all.
+func settleGuests(all map[string]replicaMounts) {
+	for key, guest := range all {
+		if !guest.guest {
+			continue
+		}
+		var host replicaMounts
+		for _, m := range all {
+			if !m.guest && len(m.home) > len(host.home) && strings.HasPrefix(guest.home, m.home+"/") {
+				host = m
+			}
+		}
+		if guest.replica = host.replica; host.replica == "" {
+			delete(all, key)
+		} else {
+			all[key] = guest
+		}
+	}
+}
+
+// replicaOf returns the replica that a dataset is, or the one above it. inPlace has the ids by dataset.
 func (s *Store) replicaOf(inPlace map[string]string, dataset string) (id string, guest bool) {
 	if _, belowBase := s.cfg.Bases[path.Dir(dataset)]; belowBase && zfs.ValidateComponent(path.Base(dataset)) == nil {
 		return path.Base(dataset), false

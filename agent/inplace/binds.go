@@ -100,7 +100,7 @@ type bindState struct {
 
 // TendBinds records, removes and restores the bind mounts of the host's replicas, and returns them. The event is about
 // one replica.
-func (s *Store) TendBinds(_ context.Context, event BindEvent, replica string) ([]Bind, error) {
+func (s *Store) TendBinds(ctx context.Context, event BindEvent, replica string) ([]Bind, error) {
 	if s == nil || s.cfg.NoPaths {
 		return nil, nil
 	}
@@ -115,6 +115,9 @@ func (s *Store) TendBinds(_ context.Context, event BindEvent, replica string) ([
 		return nil, err
 	}
 	t := tending{Store: s, event: event, replica: replica, all: maps.Clone(s.binds.saved), table: table, mounted: s.mountsOfReplicas(table)}
+	if event == Rebind {
+		t.forgetDestroyedGuests(ctx)
+	}
 	t.run(mounts.ReadFstab(cmp.Or(s.cfg.Fstab, mounts.FstabFile)))
 	if !maps.Equal(t.all, s.binds.saved) {
 		err = save(file, t.all)

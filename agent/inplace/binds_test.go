@@ -286,6 +286,8 @@ func TestBindMountThatWasJustRemovedStaysAway(t *testing.T) {
 	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+listed+" none bind,nofail\n"), 0o600))
 	r.tend(Routine)
 	must(t, unix.Unmount(removed, 0), sealExisting(fenced), unix.Unmount(fenced, 0), unix.Unmount(listed, 0))
+	r.store.binds.missing[listed] = time.Now().Add(-forgetAfter)
+	r.tend(Routine)
 	r.unmount()
 	r.expect(listed, "sealed")
 	r.mount()
@@ -348,8 +350,23 @@ func TestLineOfFstabWaitsForItsExcludedDataset(t *testing.T) {
 	r.expect(dir, "sealed")
 	guest.mount()
 	guest.expect(dir, "rw")
-	must(t, r.engine.Unmount(t.Context(), guest.dataset, false), r.engine.Unmount(t.Context(), spared.dataset, false))
+
+	guest.unmount()
+	must(t, r.engine.Destroy(t.Context(), guest.dataset), os.MkdirAll(guest.home, 0o755), r.engine.Unmount(t.Context(), spared.dataset, false))
+	r.tend(Rebind)
+	r.expect(dir, "rw") // a directory has taken its place
+	r.unmount()
 	r.tend(ForgetBinds)
+}
+
+func TestGuestBelongsToTheReplicaThatItIsMountedIn(t *testing.T) {
+	all := map[string]replicaMounts{
+		"u": {replica: "u", home: "/tank/u"}, "m": {replica: "m", home: "/tank/u/m"},
+		"tank/u/m/cache": {replica: "m", guest: true, home: "/tank/u/cache"}, "tank/u/far": {replica: "u", guest: true, home: "/data"},
+	}
+	if settleGuests(all); len(all) != 3 || all["tank/u/m/cache"].replica != "u" {
+		t.Errorf("%+v", all)
+	}
 }
 
 // addGuest returns a rig for a dataset below the replica that is none itself.

@@ -1,6 +1,7 @@
 package inplace
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"path"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/internal/mounts"
+	"tarn/zfs"
 )
 
 // tending is one call of TendBinds.
@@ -39,6 +41,18 @@ func (t *tending) run(fstab []mounts.FstabLine) {
 	}
 	for _, b := range sortedBinds(t.all) {
 		t.tend(b)
+	}
+}
+
+// forgetDestroyedGuests ends the bind mounts that wait for a guest of the event's replica which no longer exists.
+func (t *tending) forgetDestroyedGuests(ctx context.Context) {
+	for _, b := range t.all {
+		if !b.Guest || b.Replica != t.replica || t.mounted[b.key()].isMounted() {
+			continue
+		}
+		if _, err := t.cfg.Engine.Datasets(ctx, b.Dataset); errors.Is(err, zfs.ErrNotExist) {
+			t.forget(b)
+		}
 	}
 }
 
@@ -164,6 +178,7 @@ func (t *tending) tend(b Bind) {
 		t.keep(b, m)
 	case b.Away || t.mounts(b.Replica) || t.mounts(holder):
 		t.restore(b, m, b.InReplica && holder == "")
+	case b.InFstab && m.writable(): // it returns with its dataset; a shutdown may have unmounted it
 	case t.binds.missing[b.Dir].IsZero():
 		t.binds.missing[b.Dir] = time.Now()
 	case time.Since(t.binds.missing[b.Dir]) >= forgetAfter:
