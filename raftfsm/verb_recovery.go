@@ -73,6 +73,9 @@ func (tx *txn) beginRecovery(c *raftv1.BeginRecovery) (*tarnv1.Replica, *Error) 
 		}
 	}
 	s, _ = tx.s.Share(s.GetId())
+	if s.GetTree() != nil && tx.s.minVersion >= Version14 {
+		tx.recountSnapshots(s)
+	}
 	owner, _ := tx.owner(s)
 	return owner, nil
 }

@@ -272,3 +272,14 @@ func TestLossOfAMemberThatIsPutAsideWithItsParent(t *testing.T) {
 		20s wait
 	`)
 }
+
+// The members have no copy yet, so the recovery ends them.
+func TestSnapshotIsAskedForBeforeARecovery(t *testing.T) {
+	replay(t, 23001214, cluster{Shape: threeNodes, Hosts: 4, Offsite: true, FirstCopy: 5 * time.Second}, `
+		0s tree a s1 box auto
+		1.28s off s1
+		3s snapshot a late
+		200s recover a s2
+		30s wait
+	`)
+}
