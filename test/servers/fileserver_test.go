@@ -40,7 +40,14 @@ func TestFileServerKeepsAllInAnUpgrade(t *testing.T) {
 		s.sh(client, unmountAll)
 		s.hasAccess(s1, access)
 	})
+	s.step("stopped agent", func() {
+		s.sh(s1, "systemctl stop tarn-agent; systemctl start tarn-agent")
+		s.until(s1, "test -e /export/media/name")
+		s.hasAccess(s1, access)
+	})
 	s.step("reboot", func() {
+		s.until(s1, "tarn check | grep 'remove line 1 of /etc/exports'") // with that line, the NFS server would not start
+		s.sh(s1, "sed -i 1d /etc/exports; exportfs -ra")
 		s.do("reboot", string(s1))
 		s.until(s1, "test -e /export/media/name")
 		s.hasAccess(s1, access)

@@ -20,6 +20,7 @@ type formerOwner struct {
 func (o *oracle) lookAtWriters() {
 	o.readLog()
 	o.readMounts()
+	o.noteEarlyTakeover()
 	writers := map[string]mount{}
 	for _, m := range o.mounts {
 		if !m.writable || o.isExcused(m) {

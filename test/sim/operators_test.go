@@ -186,6 +186,8 @@ func (w *world) takeOver(args []string) error {
 	api := w.clientOf(survivor)
 	defer api.Close()
 	req := &tarnv1.TakeOverRequest{Off: []string{other.name}}
+	w.oracle.takingOver, w.oracle.takenOver = survivor, other
+	defer func() { w.oracle.takingOver = nil }()
 	_, err := ask(w, api.Operator.TakeOver, req)
 	for tries := 1; tries < 4 && err != nil && connect.CodeOf(err) != connect.CodeFailedPrecondition; tries++ { // it may have taken effect
 		_, err = ask(w, api.Operator.TakeOver, req)

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"maps"
+	"slices"
 	"time"
 )
 
@@ -40,6 +41,14 @@ func (o *oracle) tookOver(survivor, other *machine) {
 		o.absentSince = time.Now()
 	}
 	o.absent, o.service.wordOfBoot = other, survivor.boots
+}
+
+// noteEarlyTakeover notes the takeover of an absent server that serves before its operator has the answer.
+func (o *oracle) noteEarlyTakeover() {
+	serves := func(m mount) bool { return m.writable && m.machine == o.takingOver }
+	if o.takingOver != nil && o.takingOver == o.absent && slices.ContainsFunc(o.mounts, serves) {
+		o.tookOver(o.takingOver, o.takenOver)
+	}
 }
 
 // reunite notes that two servers have been together for long enough.
