@@ -90,7 +90,7 @@ suites: $(SUITES) ## Suggest an hour of suites for the changes SINCE=commit.
 	@$(SUITES) needed '$(SINCE)'
 
 .PHONY: release-check
-release-check: $(SUITES) ## The suites of a release, as root. Takes less than three and a half hours.
+release-check: $(SUITES) ## The suites of a release, as root. Takes about three hours.
 	@SEED=$(SEED) $(SUITES) run model sim-release e2e install recovery writable ansible kernel-watchdog servers-upgrade servers-debian12 servers-containers servers-exports
 
 .PHONY: test-all
