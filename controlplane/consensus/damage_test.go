@@ -92,12 +92,6 @@ func TestNoDamageIsSilent(t *testing.T) {
 		clear(half[at+page/2 : at+page])
 		try(fmt.Sprint("half a page zeroed at ", at), half)
 		try(fmt.Sprint("cut at ", at), good[:at])
-		const firstOffset = 16 + 4 // of the first element in a leaf page
-		far := bytes.Clone(good)
-		far[at+firstOffset+3] ^= 0x10
-		if at >= 2*page {
-			try(fmt.Sprint("an offset spoiled at ", at), far)
-		}
 	}
 	t.Logf("%d pages: refused %d times, harmless %d times", len(good)/page, refused, harmless)
 	if refused < 10 {
@@ -112,6 +106,26 @@ func TestNoDamageIsSilent(t *testing.T) {
 		if err := checkDir(m.dir, m.node.ID()); !errors.Is(err, ErrTorn) {
 			t.Errorf("meta page %d damaged: %v", at, err)
 		}
+	}
+}
+
+// A wrong offset faults only where nothing is mapped. A file that shrinks below its mapping always does.
+func TestFaultInTheLogIsAnError(t *testing.T) {
+	dir, _ := filled(t)
+	path := filepath.Join(dir, dbFile)
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	err = db.View(func(tx *bbolt.Tx) error {
+		if err := os.Truncate(path, int64(2*os.Getpagesize())); err != nil {
+			t.Fatal(err)
+		}
+		return checkPages(tx, tx.Size())
+	})
+	if err == nil || !strings.Contains(err.Error(), "read pages") {
+		t.Errorf("got %v", err)
 	}
 }
 
