@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"os"
+	"runtime/debug"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -40,6 +41,7 @@ func checkEntries(path string, indexes []uint64) (err error) {
 	if err != nil {
 		return err
 	}
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // checkPages has read only the keys
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("read entries: %v", p)
