@@ -83,7 +83,7 @@ func (o *oracle) noteShutdown(m *machine) {
 		s.agents[other] = other.host.process
 	}
 	for _, share := range o.shares() {
-		if o.service.healthy.lasts(learningTime) && o.service.factsOf(share).steady.lasts(learningTime) && share.GetTree() == nil {
+		if o.service.healthy.lasts(learningTime) && o.service.isSteady(share) && share.GetTree() == nil {
 			s.epochs[share.GetId()] = share.GetFencing().GetEpoch()
 		}
 	}

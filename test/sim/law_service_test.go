@@ -177,13 +177,23 @@ func (s *service) factsOf(share *tarnv1.Share) *shareFacts {
 	return s.shares[share.GetId()]
 }
 
+func (o *oracle) termsOf(share *tarnv1.Share) string {
+	fencing := share.GetFencing()
+	return fmt.Sprint(fencing.GetEpoch(), isMoving(share), fencing.GetOnIsolation(), fencing.GetPledging().GetVersion(),
+		namesOf(o.copiesOf(share)), len(o.membersOf(share)))
+}
+
+// isSteady reports whether a share has been served and in sync for a while. It also sees terms that are newer than the last tick.
+func (s *service) isSteady(share *tarnv1.Share) bool {
+	f := s.factsOf(share)
+	return f.steady.lasts(learningTime) && f.terms == s.w.oracle.termsOf(share)
+}
+
 // noteTerms finds out whether all hosts of a share know its present state.
 func (s *service) noteTerms(share *tarnv1.Share, f *shareFacts, served bool) {
-	o, fencing := &s.w.oracle, share.GetFencing()
-	owner, copies := o.hostOf(o.ownerOf(share)), o.copiesOf(share)
-	members := o.membersOf(share)
-	terms := fmt.Sprint(fencing.GetEpoch(), isMoving(share), fencing.GetOnIsolation(), fencing.GetPledging().GetVersion(), namesOf(copies), len(members))
-	if terms != f.terms {
+	o := &s.w.oracle
+	owner, copies, members := o.hostOf(o.ownerOf(share)), o.copiesOf(share), o.membersOf(share)
+	if terms := o.termsOf(share); terms != f.terms {
 		f.terms, f.steady, f.confirmedBoot = terms, span{}, 0
 	}
 	if o.isReverting(share) { // no copy has reached the owner in the revert's epoch
