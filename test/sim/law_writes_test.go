@@ -26,11 +26,14 @@ type ledger struct {
 	lastRevert uint64
 	// destroyed is when a person destroyed the dataset of this member.
 	destroyed time.Time
+	// rolledBack has the writes that a person took out of a writer's dataset. A copy may still have them, and serve them
+	// between two takeovers.
+	rolledBack map[mount][]*version
 }
 
 func (o *oracle) ledgerOf(share string) *ledger {
 	if o.ledgers[share] == nil {
-		o.ledgers[share] = &ledger{}
+		o.ledgers[share] = &ledger{rolledBack: map[mount][]*version{}}
 	}
 	return o.ledgers[share]
 }
@@ -89,7 +92,8 @@ func (o *oracle) follow(m mount, present *version) {
 	o.w.note("    %s serves %s in epoch %d, with %s", m.machine.name, o.nameOf(m.share), m.epoch, o.describe(present))
 	l := o.ledgerOf(m.share)
 	o.checkRevert(l, m, present)
-	missing := slices.DeleteFunc(l.head.beyond(present), func(v *version) bool { return o.isReverted(m.share, v) })
+	takenBack := func(v *version) bool { return o.isReverted(m.share, v) || slices.Contains(l.rolledBack[m], v) }
+	missing := slices.DeleteFunc(l.head.beyond(present), takenBack)
 	if !o.checkRecovery(l, m, present, missing) {
 		o.checkInstant(l, m, present, missing)
 		if len(missing) > 0 {

@@ -161,7 +161,8 @@ func (w *world) rollBackTo(m *machine, d memzfs.Image, snapshot string) error {
 	}
 	m.host.touched = time.Now()
 	if w.oracle.service.forget(m); isWriter {
-		l.head = w.oracle.versionIn(m, d.Name)
+		present := w.oracle.versionIn(m, d.Name)
+		l.rolledBack[l.writer], l.head = append(l.rolledBack[l.writer], l.head.beyond(present)...), present
 	}
 	return nil
 }
