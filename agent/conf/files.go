@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 )
 
@@ -20,6 +21,12 @@ const HostIDFile = "host_id"
 
 // NodesFile, in the data directory, caches the addresses of all control-plane nodes.
 const NodesFile = "control_nodes"
+
+// LearnedNodes returns all addresses in NodesFile, or none if that cannot be read.
+func (c Config) LearnedNodes() []string {
+	text, _ := os.ReadFile(filepath.Join(c.DataDir, NodesFile))
+	return strings.Fields(string(text))
+}
 
 // LeavingFile, in the agent's data directory, announces a departure for as long as it is locked. It contains
 // TellCluster if the cluster is to end the host's shares.

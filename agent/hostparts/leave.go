@@ -2,10 +2,7 @@ package hostparts
 
 import (
 	"context"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"tarn/agent/conf"
@@ -23,8 +20,7 @@ func Leave(ctx context.Context, cfg conf.Config, served []string, dryRun bool) (
 	if err != nil {
 		return nil, err
 	}
-	learned, _ := os.ReadFile(filepath.Join(cfg.DataDir, conf.NodesFile)) // the configured addresses may do
-	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(cfg.Join, strings.Fields(string(learned))))))
+	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(cfg.Join, cfg.LearnedNodes()))))
 	api, err := client.New(client.Config{Addresses: nodes, TLS: material.ClientConfig(identity.RoleControl), Dial: cfg.Dial})
 	if err != nil {
 		return nil, err

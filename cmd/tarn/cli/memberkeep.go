@@ -74,7 +74,7 @@ func printMemberPolicies(w io.Writer, group *tarnv1.Share) {
 	}
 }
 
-// printMembersBeside says what a new policy of their group's replica r means to the members that have their own. policy
+// printMembersBeside prints the effect of a new policy of the group's replica r on each member that has its own. policy
 // is "" if r is to follow its share.
 func (a *app) printMembersBeside(group *tarnv1.Share, r *tarnv1.Replica, policy string) {
 	for _, h := range group.GetHistories() {

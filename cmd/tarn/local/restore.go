@@ -8,13 +8,11 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
-	"tarn/agent/conf"
 	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
@@ -237,8 +235,7 @@ func knownNodes(cfg controlplane.Config) []string {
 		all = append(all, s.Addr)
 	}
 	if d, err := readDaemons(); err == nil && d.agent != nil {
-		learned, _ := os.ReadFile(filepath.Join(d.agent.DataDir, conf.NodesFile)) // it may be lost, too
-		all = append(all, strings.Fields(string(learned))...)
+		all = append(all, d.agent.LearnedNodes()...)
 	}
 	return all
 }
