@@ -109,6 +109,15 @@ func (r keepRule) keeps(from, until, now time.Time, foreign bool) bool {
 	return !boundary.Before(from) && now.Sub(boundary) <= r.upTo
 }
 
+// earliestSuccessor returns the earliest time of a successor with which the rule still keeps a snapshot taken at from.
+func (r keepRule) earliestSuccessor(from, now time.Time) time.Time {
+	at := max(from.UnixNano(), now.Add(-r.upTo).UnixNano())
+	if r.every > 0 {
+		at = -floor(-at, int64(r.every)) * int64(r.every)
+	}
+	return time.Unix(0, at+1)
+}
+
 // keepFirsts adds to kept the snapshots that released builds would keep: the first of each interval,
 // until it expires. It applies only to snapshots that such a build may have thinned: tarn's snapshots
 // without a time in their name, and foreign ones older than the first snapshot with a time in its

@@ -83,7 +83,7 @@ func (l *life) run(short *Shortage) {
 	}
 	v := l.pruner.inputFromAssignment(a, l.versions, nil, l.pruner.now(l.versions)).decide()
 	if short != nil {
-		v.destroy = short.shed(v.judged, short.copied(a.GetPeers(), l.versions, time.Now().Add(l.offset)))
+		v.destroy = short.shed(v.judged, short.copied(a, l.versions, time.Now().Add(l.offset)))
 	}
 	for _, gone := range v.destroy {
 		replaced := time.Since(l.taken[gone.GUID+1])

@@ -34,17 +34,40 @@ type Shortage struct {
 }
 
 // copied returns the snapshots that a copy has reported, and that its present policy keeps.
-func (s Shortage) copied(peers []*tarnv1.Peer, versions zfs.History, now time.Time) map[zfs.GUID]bool {
-	copied := map[zfs.GUID]bool{}
-	for _, peer := range peers {
-		kept := policyOf(peer.GetKeep(), now, Always).grid(versions, now)
+func (s Shortage) copied(a *tarnv1.Assignment, versions zfs.History, now time.Time) map[zfs.GUID]bool {
+	copied, own := map[zfs.GUID]bool{}, policyOf(a.GetKeep(), now, Always)
+	for _, peer := range a.GetPeers() {
+		theirs := policyOf(peer.GetKeep(), now, Always)
+		kept, doubtful := theirs.grid(versions, now), own.mayKeepAlone(theirs, versions, now)
 		for _, guid := range s.Reported[peer.GetReplicaId()] {
-			if _, keeps := kept[guid]; keeps {
+			if _, keeps := kept[guid]; keeps && !doubtful[guid] {
 				copied[guid] = true
 			}
 		}
 	}
 	return copied
+}
+
+// mayKeepAlone returns the snapshots that p keeps, and that the policy of a copy would not keep if a successor were missing
+// from versions. The state of the copy's boundary may have been shed here, so that an earlier one only seems to be that.
+func (p policy) mayKeepAlone(theirs policy, versions zfs.History, now time.Time) map[zfs.GUID]bool {
+	alone, next := map[zfs.GUID]bool{}, map[series]time.Time{}
+	for _, s := range slices.Backward(versions) {
+		if !p.keepsByAge(s) {
+			continue
+		}
+		own := seriesOf(s.Name)
+		for _, r := range p.rules {
+			keepsToo := func(other keepRule) bool {
+				return other.keeps(s.Creation, r.earliestSuccessor(s.Creation, now), now, own == ofOthers)
+			}
+			if r.keeps(s.Creation, next[own], now, own == ofOthers) && !slices.ContainsFunc(theirs.rules, keepsToo) {
+				alone[s.GUID] = true
+			}
+		}
+		next[own] = s.Creation
+	}
+	return alone
 }
 
 // shed picks the snapshots to destroy next: all of RankRecent, or the oldest quarter of another rank, marked states last.
@@ -104,7 +127,7 @@ func (p *Pruner) Sheddable(ctx context.Context, a *tarnv1.Assignment, versions z
 	if err != nil {
 		return nil, err
 	}
-	return s.shed(in.decide().judged, s.copied(a.GetPeers(), versions, now)), nil
+	return s.shed(in.decide().judged, s.copied(a, versions, now)), nil
 }
 
 // Shed destroys snapshots that would be kept if the pool had room, and returns them. versions must be

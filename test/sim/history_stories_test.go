@@ -281,3 +281,16 @@ func TestLentSourceOfARecoveryIsDeleted(t *testing.T) {
 		0s delete-copy past box
 	`)
 }
+
+// Once the owner has shed the state of a boundary, the one before it looks like the state that the copy keeps.
+func TestFullOwnerKeepsTheStatesThatItsCopyWillPrune(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s copy a s2
+		0s keep-copy a s1 9000h:5s now
+		0s calm
+		30s fill s1 4
+		40s fill s2 4
+		40s wait
+	`)
+}

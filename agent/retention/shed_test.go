@@ -1,0 +1,58 @@
+package retention
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"pgregory.net/rapid"
+
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+func drawGrid(t *rapid.T, label string) *tarnv1.KeepPolicy {
+	intervals := rapid.SampledFrom([]time.Duration{0, 10 * time.Minute, time.Hour, 90 * time.Minute, 4 * time.Hour})
+	keep := &tarnv1.KeepPolicy{}
+	for _, age := range []time.Duration{6 * time.Hour, fullDay} {
+		keep.Rules = append(keep.Rules, &tarnv1.KeepRule{UpTo: durationpb.New(age), Every: durationpb.New(intervals.Draw(t, label))})
+	}
+	return keep
+}
+
+func drawHistory(t *rapid.T) (all zfs.History) {
+	at := day
+	for i, minutes := range rapid.SliceOfN(rapid.IntRange(1, 120), 2, 30).Draw(t, "gaps") {
+		n := uint64(i + 1)
+		at = at.Add(time.Duration(minutes) * time.Minute)
+		all = append(all, zfs.Version{Kind: zfs.KindSnapshot, GUID: zfs.GUID(n), CreateTXG: n, Creation: at, Name: naming.Replication("share", 1, n, at)})
+	}
+	return all
+}
+
+// The copy still has all snapshots, and has reported them. The owner sheds until it finds no more.
+func TestShedStatesOutlastTheCopysPruning(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		all, own := drawHistory(t), drawGrid(t, "own")
+		theirs, now := own, all.Newest().Creation.Add(time.Minute)
+		if rapid.Bool().Draw(t, "differs") {
+			theirs = drawGrid(t, "theirs")
+		}
+		a := &tarnv1.Assignment{Keep: own, Peers: []*tarnv1.Peer{{ReplicaId: "copy", Keep: theirs}}}
+		short, left := Shortage{Reported: map[string][]zfs.GUID{"copy": all.GUIDs()}}, slices.Clone(all)
+		for range all {
+			copied := short.copied(a, left, now)
+			left = slices.DeleteFunc(left, func(v zfs.Version) bool { return copied[v.GUID] && v != all.Newest() })
+		}
+		onCopy := Kept(theirs, all, now, false)
+		for guid := range Kept(own, all, now, false) {
+			if _, stays := left.Find(guid); !stays && !onCopy[guid] {
+				t.Fatalf("state %d is shed, and the copy does not keep it", guid)
+			} else if stays && theirs == own && guid != all.Newest().GUID {
+				t.Fatalf("state %d is not shed, and the copy has the same policy", guid)
+			}
+		}
+	})
+}
