@@ -163,7 +163,11 @@ func (o *oracle) checkHistory() {
 		}
 	}
 	for _, h := range gone {
-		if ordered = ordered || o.isPurged(h.in) || o.isDue(h.in, deleteReplica, h.in.replica); !o.isPurged(h.in) {
+		if o.isPurged(h.in) || o.isDue(h.in, deleteReplica, h.in.replica) {
+			ordered = true
+			o.releaseHeirs(h)
+		}
+		if !o.isPurged(h.in) {
 			o.checkLastCopy(h)
 			o.checkReason(h)
 		}
@@ -171,6 +175,11 @@ func (o *oracle) checkHistory() {
 	if len(gone) > 0 {
 		o.checkInherited(ordered)
 	}
+}
+
+// releaseHeirs notes that a person has deleted an heir's periodic state. Another replica may have it only among its newest.
+func (o *oracle) releaseHeirs(deleted *holding) {
+	o.history.inherited = slices.DeleteFunc(o.history.inherited, func(h *holding) bool { return h.version == deleted.version && !o.isUsers(h) })
 }
 
 // byHand runs a command of a person or of another tool, which may destroy what it likes.
