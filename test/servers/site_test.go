@@ -82,13 +82,16 @@ func (s *site) step(name string, run func()) {
 	})
 }
 
+// lastMessages has those of the dead-man apart, since the helper's soon push them out.
+const lastMessages = "dmesg -T | tail -n 15; journalctl -b -n 20 -o short-iso -u tarn-deadman; journalctl -b -n 120 -o short-iso -u 'tarn-*' -u 'nfs-*'"
+
 // logJournals shows the last messages of the machines if a test has failed.
 func (s *site) logJournals(t *testing.T) {
 	if !t.Failed() {
 		return
 	}
 	for _, m := range []machine{s1, s2, client} {
-		out, _ := s.machines(context.Background(), m.runs("dmesg -T | tail -n 15; journalctl -b -n 120 -o short-iso -u 'tarn-*' -u 'nfs-*'")...)
+		out, _ := s.machines(context.Background(), m.runs(lastMessages)...)
 		t.Logf("the journal of %s:\n%s", m, out)
 	}
 }
