@@ -45,8 +45,18 @@ func trees(s *site, s1, s2 *server) {
 	s1.sh("sed -i 's/monthly = 0/monthly = 1/' /etc/sanoid/sanoid.conf; " + sanoid + "; zfs list -t snapshot | grep 'ann/mail@autosnap.*monthly'")
 	s1.refuses("tarn replicate -r tank/users/ann --to s2", "users")
 
+	s.opensOneMember(s1)
 	s.followsChanges(s1, s2)
 	s.movesTogether(s1, s2)
+}
+
+// opensOneMember lets the client's root write to one member, and to no other.
+func (s *site) opensOneMember(s1 *server) {
+	s1.types("tarn share set users/ann --squash none -e tarn:inherit_access=false")
+	s1.types("tarn access allow users/ann 192.0.2.7", "192.0.2.7", "192.0.2.100")
+	s.client.eventually("the client writes to its member", "sh", "-c", s1.writeFile("/tank/users/ann/by-root"))
+	s1.sh("test $(stat -c %u /tank/users/ann/by-root) = 0; chmod 777 /tank/users/bob")
+	s.client.sh("! " + s1.writeTo("/tank/users/bob"))
 }
 
 // smallTrees replicates a tree with one line, boots its owner, and then replicates a whole pool.
