@@ -177,7 +177,8 @@ func (o *oracle) checkHistory() {
 	}
 }
 
-// releaseHeirs notes that a person has deleted an heir's periodic state. Another replica may have it only among its newest.
+// releaseHeirs stops guarding the inherited states that have the files of a state which a person has deleted. Another replica
+// may have those files only among its newest snapshots. Users' snapshots stay guarded, since each replica has them.
 func (o *oracle) releaseHeirs(deleted *holding) {
 	o.history.inherited = slices.DeleteFunc(o.history.inherited, func(h *holding) bool { return h.version == deleted.version && !o.isUsers(h) })
 }
