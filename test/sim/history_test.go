@@ -23,7 +23,7 @@ var policies = []string{"none", "1m:10s", "20s:all,9000h:1m", defaultPolicy, "90
 
 // historyCalls are the operators' calls that keep, bring back or destroy data.
 var historyCalls = []event{
-	{"snapshot", 6, chooser.shareAndNewName, valid((*world).snapshot)},
+	{"snapshot", 6, chooser.shareAndNewName, validIfWhole((*world).snapshot)},
 	{"keep-state", 2, chooser.shareAndNewNameAndAge, (*world).keepState},
 	{"drop-snapshot", 5, chooser.anySnapshot, (*world).dropSnapshot},
 	{"revert", 4, chooser.shareAndAge, (*world).revert},

@@ -349,3 +349,14 @@ func valid(call func(*world, []string) error) func(*world, []string) error {
 		return err
 	}
 }
+
+// validIfWhole is valid for a call that needs the dataset of each member. A destroyed member stays in its group for a minute.
+func validIfWhole(call func(*world, []string) error) func(*world, []string) error {
+	return func(w *world, args []string) error {
+		destroyed := func(member *tarnv1.Share) bool { return !w.oracle.ledgerOf(member.GetId()).destroyed.IsZero() }
+		if slices.ContainsFunc(w.oracle.membersOf(w.oracle.share(args[0])), destroyed) {
+			return call(w, args)
+		}
+		return valid(call)(w, args)
+	}
+}
