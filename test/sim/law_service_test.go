@@ -97,6 +97,9 @@ func (s *service) observe() {
 	if s.reunited.note(o.absent != nil && len(s.w.quorum()) == 2); s.reunited.lasts(45 * time.Second) {
 		o.reunite()
 	}
+	if s.reunited.lasts(5 * time.Second) { // from now on the other server may have its vote again
+		s.wordOfBoot = 0
+	}
 	for _, m := range s.w.hosts {
 		s.observeHost(m)
 	}

@@ -43,7 +43,7 @@ func (w *world) reachesANode(m *machine) bool {
 }
 
 // quorum returns the nodes among which there must be a leader: a majority that are all linked, and apart from the others.
-// After a takeover, that is also the survivor alone, until it boots.
+// After a takeover, that is also the survivor alone, until it boots or the other server has been back.
 func (w *world) quorum() []*machine {
 	for _, first := range w.nodes {
 		side := slices.DeleteFunc(slices.Clone(w.nodes), func(n *machine) bool { return n.node.process == nil || !w.linked(first, n) })
