@@ -170,10 +170,12 @@ func (w *world) inviteRefusedHosts() {
 
 // checkSettled returns the problems that are left, or why the cluster has not settled.
 func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
-	for s := range w.oracle.log.Shares() {
-		if err := w.oracle.checkShareSettled(s); err != nil {
-			return nil, err
-		}
+	var unsettled error
+	for s := range w.oracle.log.Shares() { // the writes of all shares end together, since a local copy may rest for five minutes
+		unsettled = cmp.Or(unsettled, w.oracle.checkShareSettled(s))
+	}
+	if unsettled != nil {
+		return nil, unsettled
 	}
 	for _, m := range w.oracle.mounts {
 		if m.writable && w.oracle.isExcused(m) {
