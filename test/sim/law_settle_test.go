@@ -96,8 +96,8 @@ func (w *world) giveUpRecoveries() {
 	}
 }
 
-// awaitRebootedHosts lets the time pass in which the leader refuses a host that has just been reset. Until it misses that
-// host's former agent, the cluster only seems to be settled.
+// awaitRebootedHosts lets the time pass in which the leader refuses a host that has just been reset, or whose certificate
+// has ended. Until it misses that host's former agent, the cluster only seems to be settled.
 func (w *world) awaitRebootedHosts() {
 	const refusedFor = 20 * time.Second
 	for _, m := range w.hosts {
@@ -105,6 +105,8 @@ func (w *world) awaitRebootedHosts() {
 			w.wait(left)
 		}
 	}
+	lacksCertificate := func(m *machine) bool { return w.oracle.isMember(m) && time.Now().After(m.host.certificateEnd()) }
+	w.within(time.Minute, func() bool { return !slices.ContainsFunc(w.hosts, lacksCertificate) })
 }
 
 // checkStillWorks demands that a settled share can be given a snapshot, and be promoted to a copy, whatever its past.
