@@ -86,6 +86,7 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 	if isSource && w.oracle.log.CommandVersion() < raftfsm.Version13 { // such a cluster does not refuse it
 		return errUntrue
 	}
+	w.oracle.checkHistory() // since the last look, a full owner may have shed the states that this copy has
 	for _, member := range w.oracle.membersOf(share) {
 		w.oracle.orders.give(deleteReplica, w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
 	}
