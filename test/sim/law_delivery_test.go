@@ -84,7 +84,7 @@ func (o *oracle) isWanted(h *holding, r *tarnv1.Replica) bool {
 	if h.prunedOnOwner {
 		return false
 	}
-	if snap, is := o.history.usersSnapshots[h.guid]; is && !(o.history.keptStates[h.guid] && r.GetOffsite() != nil) {
+	if snap, is := o.asUsersSnapshot(h); is && !(o.history.keptStates[h.guid] && r.GetOffsite() != nil) {
 		return !o.orders.has(deleteSnapshot, snap)
 	}
 	if h.foreign && r.GetOffsite() != nil { // its step may be chosen before the tool's next snapshot shows that a rule keeps this one

@@ -121,15 +121,23 @@ func (o *oracle) noteUsersSnapshots() {
 	}
 }
 
+// asUsersSnapshot returns the user's snapshot that a state is. A share of the past has states of its source, and a state that
+// a user keeps in one of the two shares stays an ordinary state in the other.
+func (o *oracle) asUsersSnapshot(h *holding) (usersSnapshot, bool) {
+	snap, is := o.history.usersSnapshots[h.guid]
+	keptElsewhere := o.history.keptStates[h.guid] && o.shareWith(h.in.share) != nil && o.groupOf(h.in.share) != snap.group
+	return snap, is && !keptElsewhere
+}
+
 // isUsers reports whether a state is a user's snapshot that its host may not delete.
 func (o *oracle) isUsers(h *holding) bool {
-	snap, is := o.history.usersSnapshots[h.guid]
+	snap, is := o.asUsersSnapshot(h)
 	return is && !o.isDue(h.in, deleteSnapshot, snap)
 }
 
 // isDeletedSnapshot reports whether a state is a user's snapshot that its host may delete.
 func (o *oracle) isDeletedSnapshot(h *holding) bool {
-	snap, is := o.history.usersSnapshots[h.guid]
+	snap, is := o.asUsersSnapshot(h)
 	return is && o.isDue(h.in, deleteSnapshot, snap)
 }
 
@@ -195,7 +203,7 @@ func (o *oracle) byHand(command func() error) error {
 		}
 		o.history.inherited = slices.DeleteFunc(o.history.inherited, func(original *holding) bool { return original.guid == h.guid })
 		h.prunedOnOwner = h.prunedOnOwner || h.in.active
-		if snap, is := o.history.usersSnapshots[h.guid]; is && h.in.active {
+		if snap, is := o.asUsersSnapshot(h); is && h.in.active {
 			o.orders.give(deleteSnapshot, snap)
 		}
 	}
@@ -252,7 +260,7 @@ func (o *oracle) mayShed(d *dataset) bool {
 
 // whyKept returns why a state has to stay, or "".
 func (o *oracle) whyKept(h *holding) string {
-	_, wasUsers := o.history.usersSnapshots[h.guid]
+	_, wasUsers := o.asUsersSnapshot(h)
 	switch rules := o.rulesThatKeep(h); {
 	case o.isUsers(h):
 		return "a user's snapshot"
