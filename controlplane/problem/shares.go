@@ -171,8 +171,8 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, report *ta
 	default:
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
-	if f.kind == tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK && s.GetFencing().GetTargetReplicaId() != "" { // another would be refused
-		t.addProblem(f, "%s has newer data than the active replica, which was rolled back. A promotion is running: see `tarn share show %s`.", t.replicaText(s, r), t.shareRef(s))
+	if obstacle := obstacleToPromotion(s, r); f.kind == tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK && obstacle != "" {
+		t.addProblem(f, "%s has newer data than the active replica, which was rolled back. %s: see `tarn share show %s`.", t.replicaText(s, r), obstacle, t.shareRef(s))
 		return
 	}
 	if e != nil && isCatchingUp(report) { // the advice of the stored error could now do harm
@@ -180,6 +180,17 @@ func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, report *ta
 		return
 	}
 	t.addProblem(f, "%s %s: %s. See `tarn replica show %s`.", t.replicaText(s, r), verb, ended(t.causeOf(r, e)), t.replicaRef(s, r))
+}
+
+// obstacleToPromotion says why the promotion that a copy advises after a rollback would be refused, or returns "".
+func obstacleToPromotion(s *tarnv1.Share, r *tarnv1.Replica) string {
+	switch {
+	case s.GetFencing().GetTargetReplicaId() != "":
+		return "A promotion is running"
+	case isBeingRemoved(r):
+		return "The copy is being removed"
+	}
+	return ""
 }
 
 // causeOf returns the message of a replica's error, unless that advises a mend which would be refused.

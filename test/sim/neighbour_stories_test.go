@@ -164,6 +164,21 @@ func TestNoPromotionOfAnOffsiteCopyIsAdvisedAfterARollback(t *testing.T) {
 	`)
 }
 
+// The deletion waits for the unmount, so the copy still reports the rollback when the advice is tried again.
+func TestNoPromotionOfADeletedCopyIsAdvisedAfterARollback(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s copy a s2
+		0s calm
+		0s pause-writes a
+		0s roll-back s1 5s
+		32s cut s1 s2 n1
+		0s slow-unmounts s2
+		18s delete-copy a s2
+		30s wait
+	`)
+}
+
 // The owner has not been written since its last snapshot, so it takes no final one.
 func TestIdleOwnerGoesOnAfterACancelledPromotionAndPruning(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
