@@ -302,6 +302,17 @@ func TestDenialWhileTheRightCannotBeSaved(t *testing.T) {
 	`)
 }
 
+func TestDenialWaitsForTheOwnerOfAShareThatIsBeingDeleted(t *testing.T) {
+	replay(t, 1, cluster{Shape: oneServer, Hosts: 1}, `
+		0s share a s1 dr manual
+		0s allow a 10.0.0.0/24
+		2s freeze s1
+		3s delete-share a
+		3s deny 10.0.0.0/24
+		5s wait
+	`)
+}
+
 func TestLeaderIsLostWithTheOwner(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, LongLeases: true}, `
 		0s share a s1 dr auto
