@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -117,6 +118,7 @@ func (o *oracle) mayHaveLost(groupID string) bool {
 	return slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
 		lostSnapshot := func(h *holding) bool {
 			_, isUsers := o.history.usersSnapshots[h.guid]
+			isUsers = isUsers || strings.HasPrefix(h.name, naming.UserPrefix) // its host may have failed before it reported the GUID
 			return h.in.aside && h.in.share == s.GetId() && (h.foreign || isUsers)
 		}
 		return len(o.ledgerOf(s.GetId()).lost) > 0 || o.history.has(lostSnapshot) ||
