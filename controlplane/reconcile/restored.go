@@ -181,14 +181,18 @@ func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 // describeRecovery returns the reason why a share that is being recovered is waiting.
 func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 	const deleted = "an operator, because the replica that it was reading has been deleted; "
-	source := s.fencing.GetRecoveringFrom()
-	if _, exists := r.view.Replica(source); exists {
-		return "its data, from the copy " + r.describeReplica(s, source, detail)
+	giveUp := "end this recovery with `tarn share delete " + s.GetId() + " --force`"
+	if source, exists := r.view.Replica(s.fencing.GetRecoveringFrom()); exists {
+		text := "its data, from the copy " + r.describeReplica(s, source.GetId(), detail)
+		if raftfsm.Lends(source) && s.report(source.GetId()).GetError() != nil {
+			text += ", which that host cannot find; if the copy has been deleted, " + giveUp
+		}
+		return text
 	}
 	if slices.ContainsFunc(s.replicas, raftfsm.IsOffsite) {
 		return deleted + "repeat the recovery from its other off-site copy"
 	}
-	return deleted + "end this recovery with `tarn share delete " + s.GetId() + " --force`, and then repeat it if the copy is still on its host"
+	return deleted + giveUp + ", and then repeat it if the copy is still on its host"
 }
 
 // describeReplica returns a replica's id and zone. With detail, which is for operators, it adds the

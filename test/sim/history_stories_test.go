@@ -282,6 +282,18 @@ func TestLentSourceOfARecoveryIsDeleted(t *testing.T) {
 	`)
 }
 
+// The hold time ends while the new owner is off, so the off-site host destroys the copy before it is read.
+func TestCopyThatARecoveryBorrowsIsDeleted(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true, ShortHold: true, FirstCopy: 5 * time.Second}, `
+		0s share a s2 readable manual
+		0s copy a box
+		40s recover-at a box 5s
+		0s off s1
+		0s delete-copy a box
+		2m wait
+	`)
+}
+
 // Once the owner has shed the state of a boundary, the one before it looks like the state that the copy keeps.
 func TestFullOwnerKeepsTheStatesThatItsCopyWillPrune(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `

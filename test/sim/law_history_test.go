@@ -86,6 +86,16 @@ func (all orders) has(kind orderKind, of any) bool {
 	return !all.given[order{kind, fmt.Sprint(of)}].IsZero()
 }
 
+// orderDeletion notes that a person deletes a replica, also under the GUID of its dataset, by which a recovery may know it.
+func (o *oracle) orderDeletion(replicaID string) {
+	o.orders.give(deleteReplica, replicaID)
+	for _, d := range o.history.datasets {
+		if d.replica == replicaID {
+			o.orders.give(deleteReplica, d.guid)
+		}
+	}
+}
+
 // isDue reports whether a host may carry out an order for a dataset.
 func (o *oracle) isDue(d *dataset, kind orderKind, of any) bool {
 	at, given := o.orders.given[order{kind, fmt.Sprint(of)}]

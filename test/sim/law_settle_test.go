@@ -14,6 +14,7 @@ import (
 	"tarn/cmd/tarn/cli"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // settlingTime is how long a cluster may take to settle once all is mended.
@@ -80,7 +81,10 @@ func (w *world) settle() {
 // giveUpRecoveries deletes each share whose problem advises that, because an operator has deleted the copy that it was reading.
 func (w *world) giveUpRecoveries() {
 	for _, s := range w.oracle.shares() {
-		if source := s.GetFencing().GetRecoveringFrom(); source == "" || !w.oracle.orders.has(deleteReplica, source) {
+		id := s.GetFencing().GetRecoveringFrom()
+		source, _ := w.oracle.log.Replica(id)
+		lent := zfs.GUID(source.GetOffsite().GetLentGuid())
+		if id == "" || !w.oracle.orders.has(deleteReplica, id) && !w.oracle.orders.has(deleteReplica, lent) {
 			continue
 		}
 		advises := func(p *tarnv1.Problem) bool {
