@@ -40,6 +40,29 @@ func TestRulesBesideALostCopy(t *testing.T) {
 	}
 }
 
+func TestDenialWaitsForAnOwnerThatIsNotAvailable(t *testing.T) {
+	for name, command := range map[string]any{"created": nil, "deleted": &raftv1.DeleteShare{Id: "s"}, "unmanaged": &raftv1.UnmanageShare{Id: "s"}} {
+		for _, version := range []uint32{Version13, Version14} {
+			n := world(t)
+			n.do(&raftv1.SetCommandVersion{Version: version})
+			n.do(newShare("s", "dr"))
+			n.do(&raftv1.AllowAccess{AccessRule: &tarnv1.AccessRule{Id: "a", ShareId: "s", AccessType: "ip", AccessTo: "10.0.0.1", AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW}})
+			if command != nil {
+				n.available("s-r1")
+				n.do(command)
+			}
+			n.do(&raftv1.DenyAccess{Id: "a"})
+			if _, waits := n.f.View().AccessRule("a"); waits != (version == Version14) {
+				t.Errorf("version %d, being %s: the denial waits: %t", version, name, waits)
+			}
+			n.applied("s-r1")
+			if _, waits := n.f.View().AccessRule("a"); waits {
+				t.Errorf("version %d, being %s: the denial waits after the host has applied it", version, name)
+			}
+		}
+	}
+}
+
 func TestLostCopyDeletesItsSnapshotLater(t *testing.T) {
 	n := currentWorld(t, "dr")
 	n.snapshot("s", "x")

@@ -55,7 +55,7 @@ const (
 	// A forced promotion to one instant gives the members the names and paths of that instant.
 	// It states the losses of a discarded log, and gives its retention policies a grace period.
 	// It adds unchecked losses, and a group's loss begins with the earliest of its members'.
-	// The source of a recovery cannot be unmanaged. A denial waits for the owner of a dr share that is being deleted.
+	// The source of a recovery cannot be unmanaged. A denial also waits for replicas that are being created or removed.
 	// It adds the rule keep:PREFIX. Members and their replicas keep retention policies of their own.
 	Version14 = 14
 	// CommandVersion is the newest version of Command that this build understands.

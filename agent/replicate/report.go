@@ -209,20 +209,22 @@ func (w *Worker) ready() bool {
 }
 
 // accessRevision returns the revision of the access rules that is in force, or 0 if unknown. On a
-// secondary that must not be exported, the assigned revision counts as applied once the export is
+// replica that must not be exported, the assigned revision counts as applied once the export is
 // removed.
 func (w *Worker) accessRevision() uint64 {
-	e := w.s.export
+	e, role := w.s.export, w.s.a.GetRole()
+	leaves := role == tarnv1.Role_ROLE_DELETING || role == tarnv1.Role_ROLE_RELEASING
+	awaitsData := w.s.following() || w.s.a.GetCloneSource() != nil
 	switch {
-	case w.s.f.ds != nil && w.s.kind() != "":
+	case w.s.f.ds != nil && w.s.kind() != "", leaves && !w.s.reachable():
 		return w.s.a.GetExports().GetRevision()
-	case w.s.f.ds == nil && w.s.following() && !w.s.a.GetEstablished(): // its first export will have these rules, or later ones
+	case w.s.f.ds == nil && awaitsData && !w.s.a.GetEstablished(): // its first export will have these rules, or later ones
 		return w.s.a.GetExports().GetRevision()
 	case w.s.f.ds == nil || e == nil:
 		return 0
 	case e.active:
 		return e.revision
-	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && (!w.s.readable() || w.s.locked() || len(w.s.differing()) > 0):
+	case w.s.following() && (!w.s.readable() || w.s.locked() || len(w.s.differing()) > 0):
 		return w.s.a.GetExports().GetRevision()
 	}
 	return 0

@@ -153,6 +153,9 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		f.fillMirror(a, r)
 	}
 	if a.Role == tarnv1.Role_ROLE_DELETING || a.Role == tarnv1.Role_ROLE_RELEASING {
+		if !raftfsm.Mirrored(f.share) {
+			a.Exports = &tarnv1.Exports{Revision: f.share.GetAccessRevision()} // the host confirms it once the export is removed
+		}
 		return a
 	}
 	a.Snapshots, a.RemovedSnapshots = f.wantedSnapshots(r)

@@ -111,12 +111,16 @@ func TestRoles(t *testing.T) {
 	}
 }
 
+func hasOnlyRevision(e *tarnv1.Exports, share *tarnv1.Share) bool {
+	return proto.Equal(e, &tarnv1.Exports{Revision: share.GetAccessRevision()})
+}
+
 func TestDeletingReplicaGetsNothingElse(t *testing.T) {
 	f := shareOf(readable, &tarnv1.Fencing{})
 	f.replicas[1].Status = tarnv1.Status_STATUS_DELETING
 	f.snapshots = []*tarnv1.Snapshot{{Id: "x", Guid: 1}}
 	a := f.of("b")
-	if a.GetRole() != gone || a.GetExports() != nil || a.GetSource() != nil || len(a.GetSnapshots()) != 0 {
+	if a.GetRole() != gone || !hasOnlyRevision(a.GetExports(), f.share) || a.GetSource() != nil || len(a.GetSnapshots()) != 0 {
 		t.Errorf("got %v", a)
 	}
 	if peers := f.of("a").GetPeers(); len(peers) != 1 || peers[0].GetReplicaId() != "c" {
@@ -142,7 +146,7 @@ func TestGivingBackAndTakingOver(t *testing.T) {
 	} {
 		f.replicas[1].Status, f.replicas[1].ManagedFrom = st, "p/copy"
 		a := f.of("b")
-		if a.GetRole() != tarnv1.Role_ROLE_RELEASING || a.GetManagedFrom() != "p/copy" || a.GetExports() != nil || a.GetSource() != nil {
+		if a.GetRole() != tarnv1.Role_ROLE_RELEASING || a.GetManagedFrom() != "p/copy" || !hasOnlyRevision(a.GetExports(), f.share) || a.GetSource() != nil {
 			t.Errorf("%v: gets %v", st, a)
 		}
 		if peers := f.of("a").GetPeers(); len(peers) != 1 || peers[0].GetReplicaId() != "c" {

@@ -36,6 +36,7 @@ func (r *round) replica(s *shareFacts, rep *tarnv1.Replica) {
 	default:
 		r.updateLiveReplica(s, rep, report, t)
 	}
+	r.updateAccessRevision(s, rep, report, t)
 	if !changes(t) {
 		r.checkpoint(rep, report)
 		return
@@ -107,9 +108,6 @@ func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *ta
 	r.updateUnencrypted(s, rep, report, t)
 	r.reportPruning(s, rep, report.GetEarlyPruning())
 	t.RemovedSnapshotIds = removedSnapshots(rep, report)
-	if report.GetAppliedAccessRevision() > rep.GetAppliedAccessRevision() {
-		t.AppliedAccessRevision = proto.Uint64(report.GetAppliedAccessRevision())
-	}
 	if report.GetReady() && !sameRuleErrors(rep.GetRuleErrors(), report.GetRuleErrors()) {
 		t.RuleErrors, t.SetRuleErrors = report.GetRuleErrors(), true
 	}
@@ -118,6 +116,15 @@ func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *ta
 	}
 	if report.GetReady() && !sameCopies(rep.GetDivergentCopies(), report.GetDivergentCopies()) {
 		t.DivergentCopies, t.SetDivergentCopies = report.GetDivergentCopies(), true
+	}
+}
+
+// updateAccessRevision notes the rules that a host has applied. A tree that is being removed confirms none before its members
+// have gone, because a denial waits only for the members that stay.
+func (r *round) updateAccessRevision(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
+	applied := report.GetAppliedAccessRevision()
+	if applied > rep.GetAppliedAccessRevision() && (!raftfsm.IsGoing(rep) || !r.membersRemain(s, rep)) {
+		t.AppliedAccessRevision = proto.Uint64(applied)
 	}
 }
 

@@ -14,6 +14,7 @@ var expectations = []event{
 	{"expect-members", 0, nil, (*world).expectMembers},
 	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
 	{"expect-offers-taken", 0, nil, (*world).expectOffersTaken},
+	{"expect-denied", 0, nil, (*world).expectDenied},
 	{"expect-problem", 0, nil, (*world).expectProblem},
 }
 
@@ -30,6 +31,13 @@ func (w *world) idleWithRPO(args []string) error {
 func (w *world) expectServer(args []string) error {
 	if w.serverOf(args[0]) != w.machine(args[1]) {
 		w.broken(settles, "%s does not serve %s", args[1], args[0])
+	}
+	return nil
+}
+
+func (w *world) expectDenied(args []string) error {
+	if _, pending := w.oracle.log.AccessRule(w.oracle.denials.denied[args[0]].GetId()); pending {
+		w.broken(settles, "the denial of %s is not done", args[0])
 	}
 	return nil
 }

@@ -50,9 +50,9 @@ func (o *oracle) checkDenials() {
 			continue
 		}
 		if _, noted := o.denials.unawaited[client]; !noted {
-			o.denials.unawaited[client] = o.copiesThatOldNodesSkip(rule.GetShareId())
+			o.denials.unawaited[client] = o.replicasThatOldNodesSkip(rule.GetShareId())
 		}
-		for _, m := range o.mounts {
+		for _, m := range slices.Concat(o.mounts, o.givenBack) {
 			excused := o.isExcused(m) || slices.Contains(o.denials.unawaited[client], m.replica)
 			if !excused && strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(deniedStaysOut, "%s reads %s on %s", client, o.nameOf(m.share), m.machine.name)
@@ -100,13 +100,16 @@ func (o *oracle) checkClosedMember() {
 	}
 }
 
-// copiesThatOldNodesSkip returns the copies that are being created, while a node from before 0.8 remains. A denial then does
-// not wait for them, as docs/reference/compatibility.md says.
-func (o *oracle) copiesThatOldNodesSkip(shareID string) (ids []string) {
+// replicasThatOldNodesSkip returns the replicas for which a denial does not wait while an old node remains, as
+// docs/reference/compatibility.md says.
+func (o *oracle) replicasThatOldNodesSkip(shareID string) (ids []string) {
 	share, _ := o.log.Share(shareID)
+	version := o.log.CommandVersion()
 	for _, r := range o.log.ReplicasOfShare(shareID) {
-		isCopy := r.GetId() != share.GetFencing().GetOwnerReplicaId()
-		if isCopy && r.GetStatus() == tarnv1.Status_STATUS_CREATING && o.log.CommandVersion() < raftfsm.Version13 {
+		isOwner, status := r.GetId() == share.GetFencing().GetOwnerReplicaId(), r.GetStatus()
+		isNew := status == tarnv1.Status_STATUS_CREATING || status == tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT
+		before14 := isOwner && (isNew || raftfsm.IsGoing(r)) || raftfsm.Managing(status) || raftfsm.Unmanaging(status) || r.GetRemovalCheck() != nil
+		if isNew && version < raftfsm.Version13 || before14 && version < raftfsm.Version14 {
 			ids = append(ids, r.GetId())
 		}
 	}

@@ -36,33 +36,6 @@ func TestAttestedOwnerBootsAlone(t *testing.T) {
 	`)
 }
 
-func TestDeniedClientDoesNotReadFromACopyThatBoots(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
-		0s share a s1 readable manual
-		0s allow a 10.0.0.0/24
-		0s copy a s2
-		5s off s2
-		15s remove s2
-		0s deny 10.0.0.0/24
-		5s cut s2 n1 n2 n3
-		0s boot s2
-		5s await
-	`)
-}
-
-func TestDenialOutlastsAPowerCutAtOnce(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
-		0s share a s1 readable manual
-		0s allow a 10.0.0.0/24
-		0s copy a s2
-		5s allow a 10.0.1.0/24
-		50ms deny 10.0.0.0/24
-		300ms cut s2 n1 n2 n3
-		0s crash s2
-		10s await
-	`)
-}
-
 func TestCopyThatRestartsStillTakesOver(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s share a s1 readable auto
@@ -198,17 +171,6 @@ func TestFailoverThatLosesItsTargetTakesAnotherCopy(t *testing.T) {
 	}
 }
 
-func TestDenialWaitsForACopyThatIsCutOffInItsFirstTransfer(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, FirstCopy: 5 * time.Second}, `
-		0s share a s1 readable manual
-		0s allow a 10.0.0.0/24
-		0s copy a s2
-		1s cut s2 n1 n2 n3
-		0s deny 10.0.0.0/24
-		10s await
-	`)
-}
-
 func TestAgentLeavesANodeThatIsCutOffFromTheOthers(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s share a s1 dr manual
@@ -286,30 +248,6 @@ func TestStandbyIsMountedWritable(t *testing.T) {
 		0s calm
 		0s mount s2 rw
 		30s await
-	`)
-}
-
-func TestDenialWhileTheRightCannotBeSaved(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
-		0s share a s1 dr manual
-		0s allow a 10.0.0.0/24
-		0s calm
-		0s freeze s1 rights
-		0s deny 10.0.0.0/24
-		3s isolate s1
-		0s crash s1
-		10s wait
-	`)
-}
-
-func TestDenialWaitsForTheOwnerOfAShareThatIsBeingDeleted(t *testing.T) {
-	replay(t, 1, cluster{Shape: oneServer, Hosts: 1}, `
-		0s share a s1 dr manual
-		0s allow a 10.0.0.0/24
-		2s freeze s1
-		3s delete-share a
-		3s deny 10.0.0.0/24
-		5s wait
 	`)
 }
 
