@@ -184,8 +184,13 @@ func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 	giveUp := "end this recovery with `tarn share delete " + s.GetId() + " --force`"
 	if source, exists := r.view.Replica(s.fencing.GetRecoveringFrom()); exists {
 		text := "its data, from the copy " + r.describeReplica(s, source.GetId(), detail)
-		if raftfsm.Lends(source) && s.report(source.GetId()).GetError() != nil {
-			text += ", which that host cannot find; if the copy has been deleted, " + giveUp
+		if r.missesLentCopy(s.Share) {
+			return text + ", which that host cannot find; if the copy has been deleted, " + giveUp
+		}
+		for _, m := range r.view.MembersOf(s.Share) {
+			if r.missesLentCopy(m) {
+				return text + ", in which that host cannot find the member " + m.GetMemberName() + "; if that has been deleted, " + giveUp
+			}
 		}
 		return text
 	}
@@ -193,6 +198,12 @@ func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 		return deleted + "repeat the recovery from its other off-site copy"
 	}
 	return deleted + giveUp + ", and then repeat it if the copy is still on its host"
+}
+
+// missesLentCopy reports whether a share is being recovered from a borrowed copy for which the host reports an error.
+func (r *round) missesLentCopy(share *tarnv1.Share) bool {
+	source, _ := r.view.Replica(share.GetFencing().GetRecoveringFrom())
+	return raftfsm.Lends(source) && r.facts(share).report(source.GetId()).GetError() != nil
 }
 
 // describeReplica returns a replica's id and zone. With detail, which is for operators, it adds the

@@ -294,6 +294,19 @@ func TestCopyThatARecoveryBorrowsIsDeleted(t *testing.T) {
 	`)
 }
 
+func TestMemberThatARecoveryBorrowsIsPurged(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 3, Offsite: true, ShortHold: true, FirstCopy: 5 * time.Second}, `
+		0s tree a s2 s3 manual
+		0s copy a box
+		90s recover-at a box 5s
+		0s off s1
+		0s zfs-destroy a/m/n
+		5m purge-orphans box
+		3m boot s1
+		3m wait
+	`)
+}
+
 // Once the owner has shed the state of a boundary, the one before it looks like the state that the copy keeps.
 func TestFullOwnerKeepsTheStatesThatItsCopyWillPrune(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `

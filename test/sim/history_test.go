@@ -210,7 +210,7 @@ func (w *world) purgeOrphans(args []string) error {
 	for _, u := range list.GetUnknownReplicas() {
 		if u.GetHostId() == w.machine(args[0]).host.id {
 			w.oracle.settleLosses(w.oracle.shareWith(w.oracle.groupOf(u.GetShareId())))
-			w.oracle.orders.give(purgeOrphan, u.GetReplicaId())
+			w.oracle.orderDeletion(purgeOrphan, u.GetReplicaId())
 			_, refusal := ask(w, w.api.Replicas.PurgeUnknownReplica, &tarnv1.PurgeUnknownReplicaRequest{ReplicaId: u.GetReplicaId(), Reason: "simulation"})
 			err = cmp.Or(err, refusal)
 		}

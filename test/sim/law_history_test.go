@@ -86,12 +86,12 @@ func (all orders) has(kind orderKind, of any) bool {
 	return !all.given[order{kind, fmt.Sprint(of)}].IsZero()
 }
 
-// orderDeletion notes that a person deletes a replica, also under the GUID of its dataset, by which a recovery may know it.
-func (o *oracle) orderDeletion(replicaID string) {
-	o.orders.give(deleteReplica, replicaID)
+// orderDeletion notes that a person deletes or purges a replica, also under the GUID of its dataset, by which a recovery may know it.
+func (o *oracle) orderDeletion(kind orderKind, replicaID string) {
+	o.orders.give(kind, replicaID)
 	for _, d := range o.history.datasets {
 		if d.replica == replicaID {
-			o.orders.give(deleteReplica, d.guid)
+			o.orders.give(kind, d.guid)
 		}
 	}
 }

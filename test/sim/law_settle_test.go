@@ -78,13 +78,18 @@ func (w *world) settle() {
 	}
 }
 
+// hasLostSource reports whether an operator has deleted the copy from which a share is being recovered.
+func (o *oracle) hasLostSource(s *tarnv1.Share) bool {
+	id := s.GetFencing().GetRecoveringFrom()
+	source, _ := o.log.Replica(id)
+	lent := zfs.GUID(source.GetOffsite().GetLentGuid())
+	return id != "" && (o.orders.has(deleteReplica, id) || o.orders.has(deleteReplica, lent) || o.orders.has(purgeOrphan, lent))
+}
+
 // giveUpRecoveries deletes each share whose problem advises that, because an operator has deleted the copy that it was reading.
 func (w *world) giveUpRecoveries() {
 	for _, s := range w.oracle.shares() {
-		id := s.GetFencing().GetRecoveringFrom()
-		source, _ := w.oracle.log.Replica(id)
-		lent := zfs.GUID(source.GetOffsite().GetLentGuid())
-		if id == "" || !w.oracle.orders.has(deleteReplica, id) && !w.oracle.orders.has(deleteReplica, lent) {
+		if !slices.ContainsFunc(w.oracle.membersOf(s), w.oracle.hasLostSource) {
 			continue
 		}
 		advises := func(p *tarnv1.Problem) bool {

@@ -88,7 +88,7 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 	}
 	w.oracle.checkHistory() // since the last look, a full owner may have shed the states that this copy has
 	for _, member := range w.oracle.membersOf(share) {
-		w.oracle.orderDeletion(w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
+		w.oracle.orderDeletion(deleteReplica, w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
 	}
 	w.oracle.service.disinherit(share, w.oracle.hostOf(r))
 	force := !w.oracle.hostOf(r).on() && !isSource
