@@ -90,3 +90,18 @@ func TestReportIsHeldUpInACutNetworkBeforeAFailover(t *testing.T) {
 		14.49s crash s2
 	`)
 }
+
+// After the boot, the copy on s1 follows the former owner beside it, and measures hardly any lag.
+func TestFailoverToACopyThatFollowsAFormerOwner(t *testing.T) {
+	replay(t, 33000422, cluster{Shape: withWitness, Hosts: 2, Disk: true, LongLeases: true, ShortCertificates: true, Latency: 2 * time.Millisecond}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s copy a s1#disk
+		2s promote a s1#disk
+		117s off s1
+		0s fail-over s1
+		19s off s2
+		0s boot s1
+		11s fail-over s2
+	`)
+}
