@@ -52,6 +52,10 @@ func (o *oracle) isChosen(order revertOrder, s *tarnv1.Share, base *state) bool 
 		return o.history.usersSnapshots[base.guid] == usersSnapshot{order.group, order.snapshot}
 	}
 	return !base.creation.After(order.at) && !slices.ContainsFunc(o.history.statesOf(o.ownerOf(s)), func(h *holding) bool {
+		snap, isUsers := o.asUsersSnapshot(h)
+		if isUsers && o.orders.has(deleteSnapshot, snap) { // its host may keep it as a base, but it is no state any more
+			return false
+		}
 		return h.creation.Add(time.Second).Before(order.at) && h.version != base.version && h.version.includes(base.version)
 	})
 }
