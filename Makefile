@@ -10,13 +10,13 @@ export CGO_ENABLED := 0
 export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath
 
 # Pinned tools. They live in .tools/bin and never in go.mod.
-BUF_VERSION         := v1.75.0
-OPENAPI_VERSION     := v2.34.0
+BUF_VERSION         := v1.76.0
+OPENAPI_VERSION     := v2.35.0
 PROTOC_GEN_GO       := v1.36.12
 PROTOC_GEN_CONNECT  := v1.21.1
 STATICCHECK_VERSION := v0.8.2
 GOTESTSUM_VERSION   := v1.13.0
-GOVULNCHECK_VERSION := v1.9.0
+GOVULNCHECK_VERSION := v1.11.0
 ACTIONLINT_VERSION  := v1.7.12
 TOOLS := $(CURDIR)/.tools/bin
 TARN  := bin/tarn
@@ -119,14 +119,12 @@ chaos: build ## Real processes in network namespaces, and every fault at random,
 slow: ## The model's larger scopes, and every crash point on real pools. In no suite, since it has no bounded time.
 	TARN_SLOW=1 go test -count=1 -timeout 0 ./test/model ./agent/replicate
 
-# Before Go 1.27, the end of FUZZTIME is now and then reported as a failure (go.dev/issue/75804). That target runs again.
 # With Go's default, a target can spend a minute on shrinking one input, and try no other.
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME.
-	@log=$$(mktemp); trap 'rm "$$log"' EXIT; \
-	run() { go test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x "$${file%/*}"; }; \
-	grep -rHo --include '*_test.go' '^func Fuzz\w*' . | sort | while IFS=': ' read -r file _ target; do \
-	  echo "== $${file%/*} $$target"; run | tee "$$log" || { grep -qx ' *context deadline exceeded' "$$log" && run; } || exit 1; \
+	@grep -rHo --include '*_test.go' '^func Fuzz\w*' . | sort | while IFS=': ' read -r file _ target; do \
+	  echo "== $${file%/*} $$target"; \
+	  go test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 100x "$${file%/*}" || exit 1; \
 	done
 
 .PHONY: bench

@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 60
     # The tests use Debian's packages, FUSE, namespaces and overlays. An overlay cannot write to the container's own.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v5

@@ -112,7 +112,7 @@ func TestRefusedWithTheLine(t *testing.T) {
 		"second for nobody": {"\"share:show\": {second: required}\n", "line 1: share:show: no second person"},
 		"not a mapping":     {"- a\n", "line 1: a policy is a mapping"},
 		"two documents":     {"a: \"@\"\n---\nb: \"@\"\n", "a policy is one document"},
-		"not YAML":          {"a: \"@\"\nb: \"\n", "line "},
+		"not YAML":          {"a: \"@\"\nb: \"\n", "line 2"},
 		"beyond":            {"x: \"@\"\n\n\"host:remove\": \"rule:x\"\n", `line 3: host:remove: can only be given to operator`},
 		"beyond, by user":   {"\"host:remove\": \"user:carol\"\n", `add "and role:operator"`},
 		"beyond, by denial": {"\"host:remove\": \"not role:operator\"\n", "line 1: host:remove"},

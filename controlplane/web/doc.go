@@ -7,5 +7,5 @@
 // A page is a function that loads its facts, and a template of the same name. The browser loads the
 // page's main element again every few seconds. An action has a preview (GET) and an effect (POST).
 //
-// The folder static holds unchanged files of the npm packages htmx.org 4.0.1 and uplot 1.6.32.
+// The folder static holds unchanged files of the npm packages htmx.org 4.0.2 and uplot 1.6.32.
 package web

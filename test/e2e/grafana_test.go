@@ -104,7 +104,7 @@ func (g *grafana) withoutLeader(web string) {
 // installGrafana installs Grafana's libraries, 600 MB, in the user's cache. It returns their directory.
 func installGrafana(t *testing.T) string {
 	if _, err := exec.LookPath("npm"); err != nil {
-		requireAll(t, "npm and Node.js 20 are not installed")
+		requireAll(t, "npm and Node.js 26 are not installed")
 	}
 	cache, err := os.UserCacheDir()
 	dir := filepath.Join(cache, "tarn", "grafana")
