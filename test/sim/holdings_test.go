@@ -20,7 +20,7 @@ type state struct {
 	// foreign is set if another tool has taken it, and madeOn is the pool, if that had the active replica.
 	foreign bool
 	madeOn  place
-	// madeIn is the replica on that pool. A later copy there has only received the snapshot.
+	// madeIn is the replica on that pool, until the snapshot is destroyed there by hand. A later copy there has only received it.
 	madeIn string
 	// prunedOnOwner is set once a person or a tool has destroyed it on an active replica, which then cannot send it.
 	prunedOnOwner bool

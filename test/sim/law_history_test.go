@@ -213,6 +213,9 @@ func (o *oracle) byHand(command func() error) error {
 		}
 		o.history.inherited = slices.DeleteFunc(o.history.inherited, func(original *holding) bool { return original.guid == h.guid })
 		h.prunedOnOwner = h.prunedOnOwner || h.in.active
+		if h.in.place == h.madeOn {
+			h.madeIn = ""
+		}
 		if snap, is := o.asUsersSnapshot(h); is && h.in.active {
 			o.orders.give(deleteSnapshot, snap)
 		}
