@@ -52,9 +52,10 @@ func TestHomeCannotDestroyATakenCopy(t *testing.T) {
 	}
 }
 
+// The tool takes two snapshots, because a copy can miss the very first one if tarn takes its own at the same moment.
 func TestZreplPrunesTheOwner(t *testing.T) {
 	for name, steps := range map[string]string{
-		"with a common snapshot": "0s tool-snapshot s1 \n 25s zrepl s1 \n 20s expect-problem SNAPSHOTS_PRUNED",
+		"with a common snapshot": "0s tool-snapshot s1 \n 1s tool-snapshot s1 \n 25s zrepl s1 \n 20s expect-problem SNAPSHOTS_PRUNED",
 		"without one":            "0s zrepl s1 \n 20s expect-problem REPLICA_FAILING",
 	} {
 		t.Run(name, func(t *testing.T) {
