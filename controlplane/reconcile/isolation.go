@@ -74,3 +74,22 @@ func (r *round) passForeignEpoch(s *shareFacts, epoch uint64) bool {
 	r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), ForeignEpoch: epoch})
 	return true
 }
+
+// targetHasTakenOver reports whether a discarded log has completed the running promotion. Its target has stopped
+// serving, and refuses the seal. A share without a standing right can be affected, too: a lost pool ends that right.
+func (r *round) targetHasTakenOver(s *shareFacts) bool {
+	said := s.report(s.fencing.GetTargetReplicaId())
+	wasActive := said.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && said.GetObservedEpoch() > s.fencing.GetEpoch()
+	discarded := raftfsm.MayStand(s.Share) || !r.view.Restored() && r.revocable(s)
+	return discarded && !s.fencing.GetSealed() && wasActive && !said.GetWritable()
+}
+
+// leaveDiscardedEpoch moves a share past an epoch that a discarded log has used, too. A cancelled promotion can lead
+// to that epoch. Without a gap in the lineage, the other log's owner would take this log's for rolled back.
+func (r *round) leaveDiscardedEpoch(s *shareFacts) {
+	epoch := s.fencing.GetEpoch()
+	usedByBoth := func(l *tarnv1.Loss) bool { return l.GetDiscarded() && l.GetReport().GetEpochFrom() == epoch }
+	if !s.fenced() && !raftfsm.Unsettled(s.Share) && slices.ContainsFunc(s.GetLosses(), usedByBoth) {
+		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), ForeignEpoch: epoch + 1})
+	}
+}

@@ -96,3 +96,20 @@ func TestDiscardedLogHasEndedARecovery(t *testing.T) {
 		3.5s take-over s2
 	`)
 }
+
+// The lost pool ends the share's standing right. s1 completes the failover alone, and the log of s2, in which it still runs, prevails.
+func TestDiscardedLogHasCompletedTheFailoverOfALostPool(t *testing.T) {
+	replay(t, 34000606, cluster{Shape: twoServers, Hosts: 2, LongLeases: true, FirstCopy: 5 * time.Second}, `
+		0s share a s2 readable auto
+		0s copy a s1
+		2.99s snapshot a u
+		0s lose-pool s2
+		0s slow-unmounts s1
+		190ms fail-over s2
+		34.85s off s2
+		0s take-over s1
+		9.85s off s1
+		1.65s boot s2
+		0s take-over s2
+	`)
+}
