@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -50,8 +51,8 @@ func (h *host) metric(name string) string {
 
 // health is that of the host's pool in the newest full report.
 func (p *plane) health() string {
-	for i := len(p.reports) - 1; i >= 0; i-- {
-		for _, pool := range p.reports[i].GetPools() {
+	for _, v := range slices.Backward(p.reports) {
+		for _, pool := range v.GetPools() {
 			return pool.GetHealth()
 		}
 	}

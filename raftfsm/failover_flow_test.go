@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"maps"
 	"testing"
 
 	"tarn/internal/extraspec"
@@ -12,9 +13,7 @@ import (
 func (n *node) withSpecs(specs map[string]string) {
 	n.t.Helper()
 	st := &tarnv1.ShareType{Id: "t-readable", Name: "type readable", ExtraSpecs: map[string]string{extraspec.ReplicationTypeKey: "readable"}}
-	for k, v := range specs {
-		st.ExtraSpecs[k] = v
-	}
+	maps.Copy(st.ExtraSpecs, specs)
 	old, _ := n.f.View().ShareType("t-readable")
 	n.do(&raftv1.PutShareType{ShareType: st, ExpectedRevision: old.GetRevision()})
 }

@@ -36,7 +36,7 @@ func (n *node) replicaOf(id string) *tarnv1.Replica {
 func status(id string, st tarnv1.Status, size int64) *raftv1.Transitions {
 	t := &raftv1.ReplicaTransition{Id: id, Status: st}
 	if size > 0 {
-		t.AppliedSizeGib = proto.Int64(size)
+		t.AppliedSizeGib = new(size)
 	}
 	return &raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{t}}
 }

@@ -3,8 +3,6 @@ package raftfsm
 import (
 	"testing"
 
-	"google.golang.org/protobuf/proto"
-
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -43,7 +41,7 @@ func TestMountOptionsWaitForTheirVersion(t *testing.T) {
 	say := func() *tarnv1.ExportLocation {
 		n.move(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{
 			Id: "s-r1", ExpectedRevision: n.getReplica("s-r1").GetRevision(), SetExportLocations: true,
-			ExportLocations: []*tarnv1.ExportLocation{{Id: "e", Path: "h:/p", MountOptions: proto.String("vers=3")}},
+			ExportLocations: []*tarnv1.ExportLocation{{Id: "e", Path: "h:/p", MountOptions: new("vers=3")}},
 		}}})
 		return n.getReplica("s-r1").GetExportLocations()[0]
 	}

@@ -66,7 +66,7 @@ func TestCloneWatchesItsSource(t *testing.T) {
 	c.Share.SnapshotId, c.Replica.HostId = "snap", "h2"
 	n.do(c)
 	_, ch := n.f.View().HostRevision("h2")
-	n.do(&raftv1.UpdateShare{Id: "single", Name: proto.String("other")})
+	n.do(&raftv1.UpdateShare{Id: "single", Name: new("other")})
 	if !closed(ch) {
 		t.Errorf("the host of a clone was not told of its source")
 	}

@@ -48,8 +48,8 @@ func TestConfigurationIsDocumented(t *testing.T) {
 // keys lists the toml keys of a struct, nested ones with a dot.
 func keys(typ reflect.Type, prefix string) map[string]bool {
 	out := map[string]bool{}
-	for i := range typ.NumField() {
-		f := typ.Field(i)
+	for f := range typ.Fields() {
+		f := f
 		tag := f.Tag.Get("toml")
 		if tag == "-" || tag == "" {
 			continue

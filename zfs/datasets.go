@@ -105,9 +105,7 @@ func withNoauto(props map[string]string) map[string]string {
 		return props
 	}
 	with := map[string]string{PropCanMount: "noauto"}
-	for k, v := range props {
-		with[k] = v
-	}
+	maps.Copy(with, props)
 	return with
 }
 

@@ -300,8 +300,7 @@ setsid sh -c "echo \$\$ >>$dir/left; exec sleep 1000" 2>/dev/null &`)
 
 // ignoreKilled: a sender that its context ended says so in its own way.
 func ignoreKilled(err error) error {
-	var e *zfs.Error
-	if errors.As(err, &e) {
+	if _, ok := errors.AsType[*zfs.Error](err); ok {
 		return nil
 	}
 	return err

@@ -141,17 +141,17 @@ func detach(dataset string, which selection) (inUse string, err error) {
 	table, err := mounts.Read() // a fence must not rely on the cached table
 	list := which.of(dataset, table)
 	var errs []error
-	for i := len(list) - 1; i >= 0; i-- {
-		busy, err := detachMount(list[i])
+	for _, l := range slices.Backward(list) {
+		busy, err := detachMount(l)
 		if busy {
-			inUse = list[i].device
+			inUse = l.device
 		}
-		if err != nil && !(errors.Is(err, os.ErrNotExist) && hasLeftTheTable(dataset, list[i])) {
+		if err != nil && !(errors.Is(err, os.ErrNotExist) && hasLeftTheTable(dataset, l)) {
 			class := ErrUnclassified
 			if errors.Is(err, os.ErrPermission) {
 				class = ErrPermission
 			}
-			errs = append(errs, &Error{Op: "fence", Object: dataset, Class: class, Text: list[i].dir + ": " + err.Error()})
+			errs = append(errs, &Error{Op: "fence", Object: dataset, Class: class, Text: l.dir + ": " + err.Error()})
 		}
 	}
 	return inUse, errors.Join(append(errs, err)...)

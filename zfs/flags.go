@@ -100,7 +100,7 @@ func (f StreamFlags) options() []string {
 // flags always have equal strings.
 func ParseStreamFlags(s string) (StreamFlags, error) {
 	var f StreamFlags
-	for _, word := range strings.Split(s, "+") {
+	for word := range strings.SplitSeq(s, "+") {
 		for _, w := range f.words() {
 			if w.word == word {
 				*w.flag = true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -182,9 +183,9 @@ func (h *Host) renameUnmounted(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	for i := len(tree) - 1; i >= 0; i-- { // children first
-		if tree[i].Mounted {
-			if err := h.Unmount(ctx, tree[i].Name, false); err != nil {
+	for _, t := range slices.Backward(tree) { // children first
+		if t.Mounted {
+			if err := h.Unmount(ctx, t.Name, false); err != nil {
 				return err
 			}
 		}

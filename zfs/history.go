@@ -10,9 +10,9 @@ type History []Version
 
 // Newest returns the newest snapshot, or the zero Version if there is none.
 func (h History) Newest() Version {
-	for i := len(h) - 1; i >= 0; i-- {
-		if h[i].Kind == KindSnapshot {
-			return h[i]
+	for _, v := range slices.Backward(h) {
+		if v.Kind == KindSnapshot {
+			return v
 		}
 	}
 	return Version{}
@@ -41,9 +41,9 @@ func (h History) Find(guid GUID) (Version, bool) {
 // GUIDs lists the GUIDs of the snapshots, newest first.
 func (h History) GUIDs() []GUID {
 	var list []GUID
-	for i := len(h) - 1; i >= 0; i-- {
-		if h[i].Kind == KindSnapshot {
-			list = append(list, h[i].GUID)
+	for _, v := range slices.Backward(h) {
+		if v.Kind == KindSnapshot {
+			list = append(list, v.GUID)
 		}
 	}
 	return list

@@ -87,15 +87,15 @@ func Unmount(dataset string) error {
 	case len(list) == 0:
 		return refuse(ErrNotMounted, "no mount of it is seen")
 	}
-	for i := len(list) - 1; i >= 0; i-- {
-		switch err := unmount(list[i]); {
-		case err == nil, isGone(dataset, list[i].dir): // an earlier unmount has propagated to it
+	for _, l := range slices.Backward(list) {
+		switch err := unmount(l); {
+		case err == nil, isGone(dataset, l.dir): // an earlier unmount has propagated to it
 		case errors.Is(err, syscall.EBUSY):
-			return refuse(ErrBusy, list[i].dir+" is in use")
+			return refuse(ErrBusy, l.dir+" is in use")
 		case errors.Is(err, os.ErrPermission):
-			return refuse(ErrPermission, list[i].dir+": "+err.Error())
+			return refuse(ErrPermission, l.dir+": "+err.Error())
 		default:
-			return refuse(ErrUnclassified, list[i].dir+": "+err.Error())
+			return refuse(ErrUnclassified, l.dir+": "+err.Error())
 		}
 	}
 	return nil

@@ -66,7 +66,7 @@ func TestTurns(t *testing.T) {
 // the next of them.
 func TestTurnBehindAHungPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &Host{runner: runner{zfs: "/bin/false", deadline: time.Hour, queue: newQueue(1)}}
+		h := &Host{zfs: "/bin/false", deadline: time.Hour, queue: newQueue(1)}
 		give, err := h.queue.take(t.Context(), invocation{op: "get", args: []string{"get"}}, time.Hour)
 		if err != nil {
 			t.Fatal(err)

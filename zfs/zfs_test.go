@@ -29,7 +29,7 @@ func TestValidNamesAreHarmless(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		name := rapid.OneOf(rapid.String(), rapid.StringMatching(`[-a-zA-Z0-9_.:/@# ]{0,20}`)).Draw(t, "name")
 		if zfs.ValidateDataset(name) == nil {
-			for _, c := range strings.Split(name, "/") {
+			for c := range strings.SplitSeq(name, "/") {
 				if c == "" || c == "." || c == ".." || c[0] == '-' || strings.TrimSpace(c) != c || strings.ContainsAny(c, "@#%\x00\\'\"$`\n") {
 					t.Fatalf("accepted %q", name)
 				}

@@ -39,7 +39,7 @@ func Look(ctx context.Context, e datasethome.Engine, base, name string, assigned
 	case errors.Is(err, zfs.ErrNotExist):
 		return nil, nil
 	case errors.Is(err, zfs.ErrInvalid) || err == nil && (len(list) == 0 || list[0].Name != name): // each engine has its way
-		return &Candidate{Dataset: zfs.Dataset{Name: name, Volume: true}}, nil
+		return &Candidate{Name: name, Volume: true}, nil
 	case err != nil:
 		return nil, fmt.Errorf("look at %s: %w", name, err)
 	}

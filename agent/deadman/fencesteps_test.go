@@ -83,7 +83,7 @@ func checkFence(t *testing.T, s *troubledSteps, shares int) {
 	var armed []wire.Armed
 	for i := range shares {
 		id := fmt.Sprint("r", i)
-		armed = append(armed, wire.Armed{Target: wire.Target{Engine: conf.StorageZFS, Dataset: "tank/" + id, Replica: id}, Deadline: length})
+		armed = append(armed, wire.Armed{Engine: conf.StorageZFS, Dataset: "tank/" + id, Replica: id, Deadline: length})
 	}
 	order, _ := json.Marshal(map[string]any{"seq": 1, "arm": armed, "grace": grace})
 	ctx, cancel := context.WithTimeout(t.Context(), length+grace)

@@ -21,7 +21,7 @@ import (
 func shares(n int, deadline time.Duration) []wire.Armed {
 	many := make([]wire.Armed, n)
 	for i := range many {
-		many[i] = wire.Armed{Target: wire.Target{PoolDir: "/nowhere", Dataset: fmt.Sprintf("pool/%0100d", i)}, Deadline: deadline}
+		many[i] = wire.Armed{PoolDir: "/nowhere", Dataset: fmt.Sprintf("pool/%0100d", i), Deadline: deadline}
 	}
 	return many
 }

@@ -255,7 +255,7 @@ func (k *Kernel) cachedPaths() map[string]bool {
 			continue // no server, no cache
 		}
 		for line := range strings.Lines(string(data)) {
-			for _, field := range strings.Fields(line) {
+			for field := range strings.FieldsSeq(line) {
 				if field[0] == '/' {
 					dir := mounts.Unescape(field)
 					known[dir], known[shareOfPath(dir)] = true, true

@@ -61,9 +61,9 @@ func Recall(ctx context.Context, cfg conf.Config, pools []conf.PoolConfig) error
 		for _, d := range list {
 			name, assignments := datasethome.Assignments(d)
 			if id, kind := inventory.HeldBy(d, cfg.Layout().Root(pool.Name)), inventory.KindOf(d); id != "" && kind != "" {
-				errs = append(errs, places.Recall(inplace.Record{Place: inplace.Place{Replica: id, Dataset: d.Name, Tree: inventory.TreeOf(d), Kind: kind}, GUID: d.GUID, Volume: d.Volume}))
+				errs = append(errs, places.Recall(inplace.Record{Replica: id, Dataset: d.Name, Tree: inventory.TreeOf(d), Kind: kind, GUID: d.GUID, Volume: d.Volume}))
 			} else if id != "" {
-				errs = append(errs, places.Recall(inplace.Record{Place: inplace.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
+				errs = append(errs, places.Recall(inplace.Record{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: inventory.TreeOf(d), GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.Layout().Root(pool.Name) {
 				errs = append(errs, places.PutRenamed(name, inplace.Record{Renaming: inplace.Taken, Found: d.Mountpoint, Original: assignments}, privsep.CheckPath))
 			}

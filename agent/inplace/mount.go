@@ -160,7 +160,7 @@ func (s *Store) mountAutomatic(ctx context.Context, r Record, below []zfs.Datase
 		}
 		delete(members, d.Name)
 		if !d.Mounted && d.Mountpoint != "" && (!d.Encrypted || d.KeyLoaded) && nearest(members, d.Name) == r.Dataset {
-			err = errors.Join(err, s.mountBeneath(ctx, Record{Place: Place{Dataset: d.Name, Path: d.Mountpoint, Nested: true}}, true, below[i:]))
+			err = errors.Join(err, s.mountBeneath(ctx, Record{Dataset: d.Name, Path: d.Mountpoint, Nested: true}, true, below[i:]))
 		}
 	}
 	return err

@@ -145,7 +145,7 @@ func (s *Store) claimSource(ctx context.Context, p Place) error {
 	if err != nil {
 		return err
 	}
-	return s.replaceSource(p.Replica, &Record{Place: Place{Replica: p.Replica, Dataset: p.Dataset, Tree: p.Tree, Kind: Source}, GUID: d.GUID, Volume: d.Volume})
+	return s.replaceSource(p.Replica, &Record{Replica: p.Replica, Dataset: p.Dataset, Tree: p.Tree, Kind: Source, GUID: d.GUID, Volume: d.Volume})
 }
 
 // releaseSource forgets the place of a source. Root's consent ends with the dataset that it names.

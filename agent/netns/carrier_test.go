@@ -13,7 +13,7 @@ import (
 
 func addCable(name string) error {
 	return errors.Join(
-		netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: name + "-switch"}),
+		netlink.LinkAdd(&netlink.Veth{Name: name, PeerName: name + "-switch"}),
 		netlink.LinkSetUp(linkNamed(name)),
 		netlink.LinkSetUp(linkNamed(name+"-switch")))
 }

@@ -175,8 +175,8 @@ func (a Attachment) joinVLAN() error {
 func (a Attachment) addHostLink(parent netlink.Link, inside any) error {
 	mac := net.HardwareAddr{0xfe, 't', 'a', 'r', 'n', 0}
 	link := &netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: a.Namespace.outside(), HardwareAddr: mac, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1},
-		PeerName:  hostLink, PeerHardwareAddr: mac, PeerNamespace: inside, PeerTxQLen: -1,
+		Name: a.Namespace.outside(), HardwareAddr: mac, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1,
+		PeerName: hostLink, PeerHardwareAddr: mac, PeerNamespace: inside, PeerTxQLen: -1,
 	}
 	if parent.Attrs().Flags&net.FlagLoopback == 0 {
 		link.MTU = parent.Attrs().MTU
@@ -225,7 +225,7 @@ func (n Namespace) Disconnect() error {
 func Supported() (plain, vlan error) {
 	try := func(a Attachment) error {
 		return inNew(func() error {
-			parent := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: a.Interface}, PeerName: hostLink}
+			parent := &netlink.Veth{Name: a.Interface, PeerName: hostLink}
 			if err := netlink.LinkAdd(parent); err != nil {
 				return fmt.Errorf("add a veth link: %w", err)
 			}

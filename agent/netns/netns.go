@@ -111,7 +111,7 @@ func (n Namespace) eachLink(do func(netlink.Link) error) error {
 
 // linkNamed returns a link with only its name set, from which netlink looks up the index.
 func linkNamed(name string) netlink.Link {
-	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}
+	return &netlink.Device{Name: name}
 }
 
 func isAbsent(err error) bool {

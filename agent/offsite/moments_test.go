@@ -13,7 +13,7 @@ import (
 
 // memberCopy has a state at each of some seconds, which are also their GUIDs. Epoch 2 begins at 40. A moment of 0 is none.
 func memberCopy(share string, moment int, states ...int64) Copy {
-	c := Copy{ShareID: share, Label: &tarnv1.CopyLabel{GroupId: "g"}, Dataset: zfs.Dataset{User: zfs.Properties{}}}
+	c := Copy{ShareID: share, Label: &tarnv1.CopyLabel{GroupId: "g"}, User: zfs.Properties{}}
 	c.User[naming.MarkEpoch] = zfs.Property{Value: "2", Source: zfs.SourceLocal}
 	if moment != 0 {
 		c.User[naming.MarkMoment] = zfs.Property{Value: fmt.Sprint(moment), Source: zfs.SourceLocal}

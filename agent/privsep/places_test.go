@@ -12,7 +12,7 @@ import (
 func TestPlaceWidensLittle(t *testing.T) {
 	places, err := inplace.Open(inplace.Config{Dir: t.TempDir()})
 	if err == nil {
-		err = places.Recall(inplace.Record{Place: inplace.Place{Replica: "r", Dataset: "tank/home", Path: "/home"}, Original: []string{"sharenfs=inherit"}})
+		err = places.Recall(inplace.Record{Replica: "r", Dataset: "tank/home", Path: "/home", Original: []string{"sharenfs=inherit"}})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -23,9 +24,7 @@ func (h *testHost) kinds() map[string]int {
 	h.c.mu.Lock()
 	defer h.c.mu.Unlock()
 	all := map[string]int{}
-	for k, n := range h.steps {
-		all[k] = n
-	}
+	maps.Copy(all, h.steps)
 	return all
 }
 

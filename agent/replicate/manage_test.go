@@ -260,7 +260,7 @@ func TestTakeoverChecksTheSize(t *testing.T) {
 	s := stateFor(tarnv1.Role_ROLE_ACTIVE, 1, inventory.Marks{}, func(s *state) {
 		s.l = layout{pool: testPool, base: testBase, replica: "r"}
 		s.a.ManagedFrom, s.a.SizeGib = foreignName, 2
-		s.f = facts{former: &adoption.Candidate{Dataset: zfs.Dataset{Name: foreignName, Used: 2*gib + 1}}}
+		s.f = facts{former: &adoption.Candidate{Name: foreignName, Used: 2*gib + 1}}
 	})
 	if got := step(s); got.kind != doRefuse || !strings.Contains(got.err.Error(), "uses 3 GiB") {
 		t.Errorf("a share smaller than its data: %v", got)

@@ -69,7 +69,7 @@ func takeoverState(role tarnv1.Role, change func(*state)) *state {
 	s := stateFor(role, 1, inventory.Marks{}, nil)
 	s.l = layout{pool: "p", base: "tarn", replica: "r"}
 	s.a.ManagedFrom = "p/data"
-	s.f = facts{former: &adoption.Candidate{Dataset: zfs.Dataset{Name: "p/data", Mountpoint: "/p/data", User: map[string]zfs.Property{}}}}
+	s.f = facts{former: &adoption.Candidate{Name: "p/data", Mountpoint: "/p/data", User: map[string]zfs.Property{}}}
 	if change != nil {
 		change(s)
 	}
@@ -205,7 +205,7 @@ func TestStep(t *testing.T) {
 		{"giving back: where it is", stateFor(releasing, 3, primary, func(s *state) { s.untied = true }), doGiveBack},
 		{"giving back: under its name", stateFor(releasing, 3, primary, func(s *state) { s.untied, s.a.ManagedFrom = true, "p/x" }), doGiveBack},
 		{"giving back: the name is taken", stateFor(releasing, 3, primary, func(s *state) {
-			s.untied, s.a.ManagedFrom, s.f.former = true, "p/x", &adoption.Candidate{Dataset: zfs.Dataset{Name: "p/x"}}
+			s.untied, s.a.ManagedFrom, s.f.former = true, "p/x", &adoption.Candidate{Name: "p/x"}
 		}), doRefuse},
 		{"giving back: the parent has gone", stateFor(releasing, 3, primary, func(s *state) { s.untied, s.a.ManagedFrom, s.f.orphan = true, "p/x/y", true }), doRefuse},
 		{"giving back: what it was", takeoverState(releasing, (*state).record), doGiveBack},

@@ -82,7 +82,7 @@ func TestOwnerWithoutCarrierDoesNotServe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		keeper.Resume(lease.Right{Share: lease.Share{ReplicaID: "owner", Epoch: 1}, Standing: true})
+		keeper.Resume(lease.Right{ReplicaID: "owner", Epoch: 1, Standing: true})
 		l := &Holder{Lease: keeper, cfg: *twoLinks("192.0.2.1"), replicas: workers.NewSet(conf.Layout{})}
 		l.carriers.find = frontIsUnplugged
 		if !l.serves("owner") {

@@ -21,7 +21,7 @@ func TestSavedRightsCountOnOneBoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.cfg = Settings{Clock: wire.BootTime, Layout: conf.Layout{Pools: []conf.PoolConfig{{Name: "tank"}}}}
+		s.cfg = Settings{Clock: wire.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		resumed, err := s.load(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 		"reverting": {&tarnv1.Assignment{Reverting: true}, false},
 	} {
 		s := &savedRights{dir: t.TempDir(), machine: "one", files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-		s.cfg = Settings{Clock: wire.BootTime, Layout: conf.Layout{Pools: []conf.PoolConfig{{Name: "tank"}}}}
+		s.cfg = Settings{Clock: wire.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 		s.copied.dir, s.copied.host, s.copied.saved = t.TempDir(), "own", map[string]bool{"formerly": true}
 		right := lease.Right{Standing: true, Terms: lease.Terms{AfterBoot: true}}
 		right.ReplicaID, c.as.ReplicaId, c.as.Pool = id, id, "tank"
@@ -90,7 +90,7 @@ func TestMemberOfACopiedGroupWaitsAfterAnUpgradeAndABoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := &savedRights{dir: t.TempDir(), machine: "one", keeper: keeper, files: map[string]rightFile{}, log: slog.New(slog.DiscardHandler)}
-	s.cfg = Settings{Clock: wire.BootTime, Layout: conf.Layout{Pools: []conf.PoolConfig{{Name: "tank"}}}}
+	s.cfg = Settings{Clock: wire.BootTime, Pools: []conf.PoolConfig{{Name: "tank"}}}
 	s.copied.dir, s.copied.host, s.copied.saved = t.TempDir(), "own", map[string]bool{}
 	for _, c := range []struct {
 		id, group string

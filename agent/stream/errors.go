@@ -100,8 +100,7 @@ func encodeError(err error) []byte {
 			break
 		}
 	}
-	var d *DivergedError
-	if errors.As(err, &d) {
+	if d, ok := errors.AsType[*DivergedError](err); ok {
 		w.Common = d.Common
 	}
 	return encode(w)

@@ -205,7 +205,7 @@ func runningBelow(ctx context.Context, top string, found func(names []string)) (
 			if hasProcesses && p["ActiveState"] != "inactive" && p["ActiveState"] != "failed" {
 				running = append(running, p["Id"])
 			}
-			for _, name := range strings.Fields(p["BoundBy"] + " " + p["ConsistsOf"]) {
+			for name := range strings.FieldsSeq(p["BoundBy"] + " " + p["ConsistsOf"]) {
 				if name = unquote(name); !slices.Contains(seen, name) {
 					seen, next = append(seen, name), append(next, name)
 				}

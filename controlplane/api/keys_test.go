@@ -6,7 +6,6 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
@@ -43,10 +42,10 @@ func TestLostAnswersAreNotDoneTwice(t *testing.T) {
 	s.AddHost("one", "az1")
 	kind := s.AddShareType(op, "gold")
 	share := s.AddShare(op, kind, "a")
-	his := &raftv1.Command{Verb: &raftv1.Command_UpdateShare{UpdateShare: &raftv1.UpdateShare{Id: share.GetId(), Description: proto.String("his")}}}
+	his := &raftv1.Command{Verb: &raftv1.Command_UpdateShare{UpdateShare: &raftv1.UpdateShare{Id: share.GetId(), Description: new("his")}}}
 
 	lost := s.loseFirst(func() { s.MustPropose(his) })
-	got, err := op.Shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: share.GetId(), Description: proto.String("hers")})
+	got, err := op.Shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: share.GetId(), Description: new("hers")})
 	if err != nil || lost.Load() != 1 || got.GetDescription() != "hers" {
 		t.Errorf("answer %v, %v, %d lost", got, err, lost.Load())
 	}
@@ -57,7 +56,7 @@ func TestLostAnswersAreNotDoneTwice(t *testing.T) {
 	// One that names its revision is not refused for what it has done itself.
 	stored, _ := s.FSM.View().Share(share.GetId())
 	lost = s.loseFirst(func() {})
-	got, err = op.Shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: share.GetId(), Description: proto.String("hers"), Revision: stored.GetRevision()})
+	got, err = op.Shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: share.GetId(), Description: new("hers"), Revision: stored.GetRevision()})
 	if err != nil || lost.Load() != 1 || got.GetDescription() != "hers" {
 		t.Errorf("with a revision: %v, %v, %d lost", got, err, lost.Load())
 	}
@@ -66,7 +65,7 @@ func TestLostAnswersAreNotDoneTwice(t *testing.T) {
 	s.loseFirst(func() {
 		for found := range s.FSM.View().Shares() {
 			if found.GetName() == "b" {
-				s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_UpdateShare{UpdateShare: &raftv1.UpdateShare{Id: found.GetId(), Name: proto.String("c")}}})
+				s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_UpdateShare{UpdateShare: &raftv1.UpdateShare{Id: found.GetId(), Name: new("c")}}})
 			}
 		}
 	})
@@ -84,7 +83,7 @@ func TestLostRefusalsStay(t *testing.T) {
 	op := s.Operator()
 	kind := s.AddShareType(op, "gold")
 	taken := s.AddShareType(op, "silver")
-	rename := &tarnv1.UpdateShareTypeRequest{Id: kind.GetId(), Name: proto.String("silver")}
+	rename := &tarnv1.UpdateShareTypeRequest{Id: kind.GetId(), Name: new("silver")}
 	lost := s.loseFirst(func() {
 		s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_DeleteShareType{DeleteShareType: &raftv1.DeleteShareType{Id: taken.GetId()}}})
 	})
@@ -114,7 +113,7 @@ func TestKeysAreOfOneRequest(t *testing.T) {
 	kind := s.AddShareType(op, "gold")
 	web := apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject()))
 	const update = "/tarn.v1.ShareTypeService/UpdateShareType"
-	req := &tarnv1.UpdateShareTypeRequest{Id: kind.GetId(), Description: proto.String("one")}
+	req := &tarnv1.UpdateShareTypeRequest{Id: kind.GetId(), Description: new("one")}
 	if got := postKeyed(t, web, s.Addr, update, "no-uuid", req); got.code != connect.CodeInvalidArgument.String() || !got.violates(client.KeyHeader) {
 		t.Errorf("a key that is none: %s %s", got.code, got.message)
 	}
@@ -125,7 +124,7 @@ func TestKeysAreOfOneRequest(t *testing.T) {
 		}
 	}
 	index := s.Log.Proposals()
-	req.Description = proto.String("two")
+	req.Description = new("two")
 	if got := postKeyed(t, web, s.Addr, update, key, req); got.code != connect.CodeInvalidArgument.String() {
 		t.Errorf("another request under the key: %s %s", got.code, got.message)
 	}

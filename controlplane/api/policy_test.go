@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -128,9 +129,7 @@ func TestGenerousPolicyKeepsProjectsApart(t *testing.T) {
 	before := s.Log.Proposals()
 	const none = "7f2c8a4e-0f0c-4f5e-9d3a-00000000dead"
 	calls := idCalls(t.Context(), red)
-	for name, call := range operatorCalls(t.Context(), red) {
-		calls[name] = call
-	}
+	maps.Copy(calls, operatorCalls(t.Context(), red))
 	for name, call := range calls {
 		foreign, absent := call(ids[name.kind]), call(none)
 		if connect.CodeOf(foreign) != connect.CodeNotFound || connect.CodeOf(absent) != connect.CodeNotFound ||

@@ -52,8 +52,8 @@ func (c *bareCluster) injectHeartbeat(t *testing.T, client *raft.NetworkTranspor
 	term := leader.CurrentTerm()
 	peer := c.peers[(self+1)%len(c.peers)]
 	req := raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(peer.ID), Addr: []byte(peer.Address)},
-		Term:      term + 1,
+		ProtocolVersion: 3, ID: []byte(peer.ID), Addr: []byte(peer.Address),
+		Term: term + 1,
 		//lint:ignore SA1019 protocol 3 peers still read it
 		Leader: []byte(peer.Address),
 	}

@@ -51,7 +51,7 @@ var accessDetail = view[rule]{
 	{name: "access_level", of: func(_ *call, r rule) any { return accessLevels[r.GetAccessLevel()] }},
 	{name: "access_to", of: func(_ *call, r rule) any { return accessTo(r) }},
 	{name: "access_type", of: func(_ *call, r rule) any { return r.GetAccessType() }},
-	{name: "state", span: span{until: 27}, of: func(_ *call, r rule) any { return olderAccessState(r) }},
+	{name: "state", until: 27, of: func(_ *call, r rule) any { return olderAccessState(r) }},
 	{name: "state", span: since(28), of: func(_ *call, r rule) any { return accessStates[r.GetState()] }},
 	{name: "access_key", span: since(21), of: nothing[rule]},
 	{name: "created_at", span: since(33), of: func(_ *call, r rule) any { return r.GetCreatedAt() }},

@@ -42,7 +42,7 @@ var serviceDetail = view[host]{
 }
 
 var serviceSummary = serviceDetail.pick("host", "binary", "status", "disabled_reason", "ensuring").with(
-	field[host]{name: "disabled", span: span{until: 82}, of: func(_ *call, h host) any { return isDisabled(h) }})
+	field[host]{name: "disabled", until: 82, of: func(_ *call, h host) any { return isDisabled(h) }})
 
 func isDisabled(h host) bool {
 	return h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED || h.GetEvacuated()

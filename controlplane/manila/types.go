@@ -49,7 +49,7 @@ var typeView = view[shareType]{
 	{name: "required_extra_specs", of: func(_ *call, t shareType) any {
 		return map[string]string{requiredSpec: t.GetExtraSpecs()[requiredSpec]}
 	}},
-	{name: "os-share-type-access:is_public", span: span{until: 6}, of: func(_ *call, t shareType) any { return t.GetIsPublic() }},
+	{name: "os-share-type-access:is_public", until: 6, of: func(_ *call, t shareType) any { return t.GetIsPublic() }},
 	{name: "share_type_access:is_public", span: since(7), of: func(_ *call, t shareType) any { return t.GetIsPublic() }},
 	{name: "description", span: since(41), of: func(_ *call, t shareType) any { return orNull(t.GetDescription()) }},
 	{name: "is_default", span: since(46), of: func(_ *call, t shareType) any { return t.GetIsDefault() }},

@@ -342,7 +342,7 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 		out.Lag = durationOf(h.w.now.Sub(r.equalAt))
 	}
 	if out.GetReady() && r.role != tarnv1.Role_ROLE_FENCED && !h.unexported {
-		out.Exports = []*tarnv1.ReportedExport{{Path: h.id + ":/" + a.GetReplicaId(), MountOptions: proto.String("vers=3")}}
+		out.Exports = []*tarnv1.ReportedExport{{Path: h.id + ":/" + a.GetReplicaId(), MountOptions: new("vers=3")}}
 	}
 	for _, s := range a.GetSnapshots() {
 		guid := r.snaps[s.GetSnapshotId()]

@@ -98,7 +98,7 @@ func (b Balancer) loads() map[schedule.PoolRef]*poolLoad {
 		}
 		for _, pool := range h.GetPools() {
 			report := seen.Pools[pool.GetName()]
-			p := &poolLoad{PoolRef: schedule.PoolRef{HostID: h.GetId(), Pool: pool.GetName()}, ratio: 1, total: cmp.Or(report.GetTotalCapacityGib(), pool.GetTotalCapacityGib())}
+			p := &poolLoad{HostID: h.GetId(), Pool: pool.GetName(), ratio: 1, total: cmp.Or(report.GetTotalCapacityGib(), pool.GetTotalCapacityGib())}
 			if pool.GetThinProvisioning() {
 				p.ratio = max(1, pool.GetMaxOverSubscriptionRatio())
 			}

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
@@ -112,7 +111,7 @@ func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *ta
 		t.RuleErrors, t.SetRuleErrors = report.GetRuleErrors(), true
 	}
 	if size := report.GetAppliedSizeGib(); size > 0 && size != rep.GetAppliedSizeGib() {
-		t.AppliedSizeGib = proto.Int64(size)
+		t.AppliedSizeGib = new(size)
 	}
 	if report.GetReady() && !sameCopies(rep.GetDivergentCopies(), report.GetDivergentCopies()) {
 		t.DivergentCopies, t.SetDivergentCopies = report.GetDivergentCopies(), true
@@ -124,7 +123,7 @@ func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *ta
 func (r *round) updateAccessRevision(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	applied := report.GetAppliedAccessRevision()
 	if applied > rep.GetAppliedAccessRevision() && (!raftfsm.IsGoing(rep) || !r.membersRemain(s, rep)) {
-		t.AppliedAccessRevision = proto.Uint64(applied)
+		t.AppliedAccessRevision = new(applied)
 	}
 }
 

@@ -79,7 +79,7 @@ func sameCopies(a, b []*tarnv1.DivergentCopy) bool {
 // anyway.
 func raiseHead(rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	if guid := report.GetHeadGuid(); guid != 0 && guid != rep.GetHeadGuid() && !t.GetGone() {
-		t.HeadGuid = proto.Uint64(guid)
+		t.HeadGuid = new(guid)
 		t.HeadCreatedAt = report.GetHeadCreatedAt()
 	}
 }

@@ -4,6 +4,7 @@ package inprocess
 import (
 	"bytes"
 	"io"
+	"maps"
 	"net/http"
 	"strconv"
 )
@@ -13,9 +14,7 @@ import (
 func Transport(r *http.Request, header http.Header, h http.Handler) http.RoundTripper {
 	return transport(func(req *http.Request) *http.Response {
 		in := req.WithContext(req.Context())
-		for name, values := range header {
-			in.Header[name] = values
-		}
+		maps.Copy(in.Header, header)
 		return Do(h, r, in)
 	})
 }

@@ -44,7 +44,7 @@ func TestKernelOffsite(t *testing.T) {
 
 	s.must(s.Terminate(s.t.Context(), "agent2"))
 	sh("zfs list -H -t snapshot -o name $A >/tmp/old; echo later >/srv/safe/file")
-	for _, name := range strings.Fields("a b c d e f g h i") { // so many that retention runs, which makes the bookmark
+	for name := range strings.FieldsSeq("a b c d e f g h i") { // so many that retention runs, which makes the bookmark
 		s.tarn("snapshot create safe --wait --name " + name)
 	}
 	s.eventually(func() error { return s.try("", names.Replace("zfs list -H -t bookmark $A | grep .")) })

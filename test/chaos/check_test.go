@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -273,9 +274,7 @@ func (o *observer) history(share string) history {
 		h.epochs = append(h.epochs, l)
 	}
 	slices.SortFunc(h.epochs, func(a, b *tarnv1.LineageEntry) int { return int(a.GetEpoch()) - int(b.GetEpoch()) })
-	for e, f := range o.losses[share] {
-		h.losses[e] = f
-	}
+	maps.Copy(h.losses, o.losses[share])
 	return h
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -243,8 +244,8 @@ func (r *run) up(replica *tarnv1.Replica) bool {
 func (r *run) written(replica string, since time.Time) error {
 	r.oracle.mu.Lock()
 	defer r.oracle.mu.Unlock()
-	for i := len(r.oracle.entries) - 1; i >= 0; i-- {
-		if w := r.oracle.entries[i]; w.replica == replica && w.acked.After(since) {
+	for _, w := range slices.Backward(r.oracle.entries) {
+		if w.replica == replica && w.acked.After(since) {
 			return nil
 		}
 	}

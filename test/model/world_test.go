@@ -231,7 +231,7 @@ func (m *machine) next(w world, tell func(world, deed)) {
 
 // ticks lets time go by, on clocks that may be slow.
 func (m *machine) ticks(w world, emit func(world, deed)) {
-	for slow := uint16(0); slow < 4; slow++ {
+	for slow := range uint16(4) {
 		next := w
 		next.since = min(w.since+1, m.wait)
 		ok := true

@@ -111,7 +111,7 @@ func (w *world) addMachine(name string) *machine {
 }
 
 func (w *world) installNode(m *machine) {
-	m.node = &node{daemon: daemon{disk: w.newDisk()}, old: m.name == w.cluster.OldNode}
+	m.node = &node{disk: w.newDisk(), old: m.name == w.cluster.OldNode}
 	id, err := controlplane.NodeID(m.node.disk)
 	w.must(err)
 	m.node.id = id
@@ -121,7 +121,7 @@ func (w *world) installNode(m *machine) {
 }
 
 func (w *world) installAgent(m *machine, role identity.Role) {
-	m.host = &host{daemon: daemon{disk: w.newDisk()}, id: uuid.NewString(), offsite: role == identity.RoleOffsite}
+	m.host = &host{disk: w.newDisk(), id: uuid.NewString(), offsite: role == identity.RoleOffsite}
 	m.host.pool.Store(memzfs.New(uint64(len(w.machines)), w.poolsOf(m)...))
 	subject := identity.Subject{Role: role, ID: m.host.id}
 	if w.cluster.ShortCertificates && !m.host.offsite {

@@ -103,7 +103,7 @@ func (c chooser) playPlot(p plot, yield func(step) bool) (steps int) {
 			c.aim = first
 		}
 		var choices []step
-		for _, name := range strings.Fields(strings.ReplaceAll(s.events, again, last.event)) {
+		for name := range strings.FieldsSeq(strings.ReplaceAll(s.events, again, last.event)) {
 			if args := c.eventNamed(name).draw(c); args != nil {
 				choices = append(choices, step{event: name, args: args})
 			}

@@ -27,8 +27,7 @@ func fail(op, object string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var done *zfs.Error
-	if errors.As(err, &done) {
+	if _, ok := errors.AsType[*zfs.Error](err); ok {
 		return err
 	}
 	text := err.Error()

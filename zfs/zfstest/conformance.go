@@ -85,8 +85,7 @@ func fails(t *testing.T, err error, classes ...error) {
 	t.Helper()
 	for _, c := range classes {
 		if errors.Is(err, c) {
-			var e *zfs.Error
-			if !errors.As(err, &e) {
+			if _, ok := errors.AsType[*zfs.Error](err); !ok {
 				t.Fatalf("%v is a %T, not a *zfs.Error", err, err)
 			}
 			return

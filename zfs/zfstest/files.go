@@ -118,7 +118,7 @@ func xattrs(path string) string {
 		return ""
 	}
 	var list []string
-	for _, name := range strings.Split(strings.TrimSuffix(string(buf[:n]), "\x00"), "\x00") {
+	for name := range strings.SplitSeq(strings.TrimSuffix(string(buf[:n]), "\x00"), "\x00") {
 		if !strings.HasPrefix(name, "user.") {
 			continue
 		}

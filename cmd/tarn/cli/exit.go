@@ -112,8 +112,7 @@ func printQuota(w io.Writer, err error) {
 
 // nextStep returns advice on how to resolve err, or "".
 func (a *app) nextStep(err error) string {
-	var f *command.Failure
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*command.Failure](err); ok {
 		return f.Hint
 	}
 	if next, ok := client.Detail[*tarnv1.NextStep](err); ok {

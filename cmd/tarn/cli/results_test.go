@@ -93,7 +93,7 @@ func TestSilenceIsNoPurge(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.Output = "table"
-	purge := &divergentPurge{waitFlags: waitFlags{Timeout: time.Minute}}
+	purge := &divergentPurge{Timeout: time.Minute}
 	if err := purge.awaitPurged(t.Context(), a, &tarnv1.DivergentCopy{Guid: 7, HostId: "h", Host: "two@zfs#tank"}); err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ func TestTimeoutOfARevertCoversItsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, _ := fake(nil)
 		a.api = &client.Client{Shares: unansweredRevert{}}
-		c, begun := &shareRevert{waitFlags: waitFlags{Wait: true, Timeout: 3 * time.Second}}, time.Now()
+		c, begun := &shareRevert{Wait: true, Timeout: 3 * time.Second}, time.Now()
 		err := c.revert(t.Context(), a, &tarnv1.RevertShareRequest{})
 		if took := time.Since(begun); took != 3*time.Second || command.ExitCode(err) != exitUnavailable {
 			t.Errorf("after %s: %v", took, err)

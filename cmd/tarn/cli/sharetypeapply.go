@@ -62,7 +62,7 @@ func (c *shareTypeApply) confirm(ctx context.Context, a *app, api *client.Client
 		}
 	}
 	meter.end()
-	return a.confirmLoss(ctx, loss, keepFlags{YesFlag: command.YesFlag{Yes: c.Yes || c.DryRun}})
+	return a.confirmLoss(ctx, loss, keepFlags{Yes: c.Yes || c.DryRun})
 }
 
 // changes applies or previews the type page by page, and returns the changes and the number of its

@@ -35,8 +35,8 @@ func (c *takeoverCmd) planWithoutLeader(ctx context.Context, a *app, other *tarn
 		return err
 	}
 	plan := &failoverPlan{
-		lostPlace: lostPlace{noun: "host"},
-		lost:      &tarnv1.PreviewFailoverResponse{HostName: strings.Join(c.Off, " and "), Silent: true, Shares: movesFrom(off, shares, replicas)},
+		noun: "host",
+		lost: &tarnv1.PreviewFailoverResponse{HostName: strings.Join(c.Off, " and "), Silent: true, Shares: movesFrom(off, shares, replicas)},
 	}
 	fmt.Fprintf(a.stderr, "%s serves %s. Each loses the writes that have not reached its copy.\n",
 		plan.lost.GetHostName(), command.Plural(len(plan.lost.GetShares()), "share"))

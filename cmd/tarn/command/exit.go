@@ -51,8 +51,7 @@ func Usage(format string, args ...any) *Failure { return Fail(ExitUsage, format,
 
 // ExitCode returns the exit code for err: that of a Failure, or the one for an RPC's status code.
 func ExitCode(err error) int {
-	var f *Failure
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*Failure](err); ok {
 		return f.code
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

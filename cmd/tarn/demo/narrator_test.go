@@ -17,7 +17,7 @@ func shell(t *testing.T, name, script string) call {
 func TestShortOutputDoesNotGrowWithThatOfCommands(t *testing.T) {
 	const script = `echo progress >&2; echo HEAD; printf '%0150d\n' 0; seq 500`
 	var short, full strings.Builder
-	for _, s := range []*story{{narrator: narrator{out: &short}}, {narrator: narrator{out: &full, full: true}}} {
+	for _, s := range []*story{{out: &short}, {out: &full, full: true}} {
 		for v, name := range []string{hidden: "status", typed: "promote", withTable: "list"} {
 			if err := s.run(view(v), shell(t, name, script)); err != nil {
 				t.Fatal(err)
@@ -37,7 +37,7 @@ func TestShortOutputDoesNotGrowWithThatOfCommands(t *testing.T) {
 func TestAFailedChapterIsPrintedInFull(t *testing.T) {
 	for _, full := range []bool{false, true} {
 		var out strings.Builder
-		s := &story{narrator: narrator{out: &out, full: full}}
+		s := &story{out: &out, full: full}
 		s.title("All is well.")
 		s.detail("an earlier detail")
 		s.title("This fails.")
@@ -56,7 +56,7 @@ func TestAFailedChapterIsPrintedInFull(t *testing.T) {
 
 func TestAnUnlistedCheckCountsAndFails(t *testing.T) {
 	var out strings.Builder
-	s := &story{narrator: narrator{out: &out}}
+	s := &story{out: &out}
 	if err := s.checkDetail(true, "it holds"); err != nil || s.checks != 1 || out.Len() > 0 {
 		t.Errorf("error %v, %d checks, output %q", err, s.checks, &out)
 	}

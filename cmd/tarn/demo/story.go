@@ -59,7 +59,7 @@ type story struct {
 
 // Run runs the whole demo. It stops at the first check that fails.
 func Run(ctx context.Context, cfg Config) error {
-	s := &story{narrator: narrator{out: cfg.Out, full: cfg.Full}, cfg: cfg, begun: time.Now()}
+	s := &story{out: cfg.Out, full: cfg.Full, cfg: cfg, begun: time.Now()}
 	if cfg.Terminal {
 		showing, stop := context.WithCancel(context.WithoutCancel(ctx))
 		var progress sync.WaitGroup

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,12 +17,7 @@ import (
 func TestEngineIsWhatTheMachineHas(t *testing.T) {
 	with := func(root bool, things ...string) probe {
 		has := func(name string) bool {
-			for _, x := range things {
-				if x == name {
-					return true
-				}
-			}
-			return false
+			return slices.Contains(things, name)
 		}
 		return probe{root: root, exists: has, programs: has}
 	}

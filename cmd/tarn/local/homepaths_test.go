@@ -14,7 +14,7 @@ import (
 
 // copyAt returns the copy of a share in a group, which has dir at home. Its dataset is box/SHARE.
 func copyAt(group, share, dir string) offsite.Copy {
-	return offsite.Copy{Dataset: zfs.Dataset{Name: "box/" + share}, ShareID: share, ShareName: share, Label: &tarnv1.CopyLabel{GroupId: group, Path: dir}}
+	return offsite.Copy{Name: "box/" + share, ShareID: share, ShareName: share, Label: &tarnv1.CopyLabel{GroupId: group, Path: dir}}
 }
 
 func former(c offsite.Copy) offsite.Copy {

@@ -155,7 +155,7 @@ func (n *installation) obtainCertificates(ctx context.Context) error {
 		err = n.createAuthority()
 	}
 	if i := n.invitation; err == nil && n.server.Node && !install.Exists(filepath.Join(install.NodePKI, identity.CAKeyFile)) {
-		err = redeemToken(ctx, JoinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, idFlags: idFlags{DataDir: install.NodeDir}})
+		err = redeemToken(ctx, JoinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, DataDir: install.NodeDir})
 	}
 	if i := n.invitation; err == nil && len(n.server.Pools) > 0 && !hasIdentity(install.AgentPKI) {
 		err = redeemToken(ctx, JoinCmd{Token: i.Host, Address: i.Addresses, Dir: install.AgentPKI})

@@ -160,7 +160,7 @@ func (c *copier) source(ctx context.Context, path string) (e entry, err error) {
 }
 
 // plainDir stands for a directory that no state has, but that leads to a member.
-func plainDir() entry { return entry{Stat_t: unix.Stat_t{Mode: unix.S_IFDIR | 0o755}} }
+func plainDir() entry { return entry{Mode: unix.S_IFDIR | 0o755} }
 
 // begin restores source into the target's directory. In its own place, it also restores the missing directories above it.
 func (c *copier) begin(ctx context.Context, source entry) error {

@@ -293,7 +293,7 @@ func ValidName(n string) bool {
 
 // ValidPath reports whether p is a relative path that stays inside its tree.
 func ValidPath(p string) bool {
-	for _, c := range strings.Split(p, "/") {
+	for c := range strings.SplitSeq(p, "/") {
 		if !ValidName(c) {
 			return false
 		}
