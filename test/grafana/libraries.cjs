@@ -20,19 +20,19 @@ function pretendBrowser() {
   }
 }
 
-// Style sheets, the editor of queries and the defaults of panel builders cannot be loaded in Node.js, and are not needed.
+// Style sheets, the editor of queries, its assistant and the defaults of panel builders cannot be loaded in Node.js, and are not needed.
 function skipUnloadable() {
   require.extensions['.css'] = () => {};
   const load = Module._load;
-  Module._load = (/** @type {string} */ name, ...rest) => (/\/dist\/esm\/raw\/|^monaco-/.test(name) ? { promLanguageDefinition: {} } : load(name, ...rest));
+  Module._load = (/** @type {string} */ name, ...rest) => (/\/dist\/esm\/raw\/|^monaco-|^@grafana\/assistant$/.test(name) ? { promLanguageDefinition: {} } : load(name, ...rest));
 }
 
-console.log = console.info = () => {}; // the libraries print advertisements
+console.log = console.info = console.warn = () => {}; // advertisements, and warnings about missing loggers
 pretendBrowser();
 skipUnloadable();
 const data = require('@grafana/data');
 
-const transformers = new Map(Object.values(data.standardTransformers).map((t) => [t.id, { id: t.id, name: t.id, transformation: t }]));
+const transformers = new Map(Object.values(data.standardTransformers).map((t) => [t.id, { id: t.id, name: t.id, transformation: async () => t }]));
 data.standardTransformersRegistry.setInit(() => [...transformers.values()]);
 data.locationUtil.initialize({ config: { appSubUrl: '' }, getVariablesUrlParams: () => ({}), getTimeRangeForUrl: () => ({}) });
 
