@@ -174,7 +174,7 @@ var arrows = map[string][]string{
 var modules = map[string][]string{
 	"raftfsm":               {"github.com/hashicorp/raft", "github.com/google/btree", "google.golang.org/protobuf"},
 	"controlplane/schedule": {"github.com/google/btree", "google.golang.org/protobuf"},
-	"controlplane/policy":   {"go.yaml.in/yaml/v4"},
+	"controlplane/policy":   {"go.yaml.in/yaml/v3"},
 	"zfs":                   {"golang.org/x/sys"},
 	"metrics":               {"github.com/prometheus", "github.com/hashicorp/go-metrics"},
 	// Record marking and credentials of RPC are a library's; its NFS messages know ASCII names only.

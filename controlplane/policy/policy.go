@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // maxFile bounds a policy file, in bytes.
@@ -186,8 +186,11 @@ func (b *builder) read(text []byte) {
 		}
 		return
 	}
-	if d.Decode(&more) == nil {
+	switch err := d.Decode(&more); {
+	case err == nil:
 		b.fail(max(1, more.Line), "a policy is one document")
+	case !errors.Is(err, io.EOF):
+		b.failSyntax(err)
 	}
 	if len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {
 		if len(doc.Content) == 1 && doc.Content[0].Tag == "!!null" {
@@ -344,14 +347,20 @@ func (b *builder) checkCeiling(a Action, e *entry) {
 	}
 }
 
-// failSyntax reports an error of the YAML library. For a broken token, such as an unclosed quote, it names the token's first line.
 func (b *builder) failSyntax(err error) {
-	switch e, ok := errors.AsType[*yaml.LoadError](err); {
-	case !ok:
-		b.fail(1, "%v", err)
-	case e.Stage == yaml.ScannerStage && e.ContextMark.Line > 0:
-		b.fail(e.ContextMark.Line, "%s", e.Message)
-	default:
-		b.fail(max(1, e.Mark.Line), "%s", e.Message)
+	line := lineOfYAML(err)
+	b.fail(line, "%s", strings.TrimPrefix(strings.TrimPrefix(err.Error(), "yaml: "), fmt.Sprintf("line %d: ", line)))
+}
+
+// lineOfYAML extracts the line number from the YAML parser's error message, the only place where the
+// parser gives it. The default is 1.
+func lineOfYAML(err error) int {
+	line := 1
+	_, rest, ok := strings.Cut(err.Error(), "line ")
+	if ok {
+		if _, scanned := fmt.Sscanf(rest, "%d", &line); scanned != nil {
+			return 1
+		}
 	}
+	return line
 }

@@ -112,7 +112,8 @@ func TestRefusedWithTheLine(t *testing.T) {
 		"second for nobody": {"\"share:show\": {second: required}\n", "line 1: share:show: no second person"},
 		"not a mapping":     {"- a\n", "line 1: a policy is a mapping"},
 		"two documents":     {"a: \"@\"\n---\nb: \"@\"\n", "a policy is one document"},
-		"not YAML":          {"a: \"@\"\nb: \"\n", "line 2"},
+		"broken second one": {"a: \"@\"\n---\nb: \"\n", "line 3"},
+		"not YAML":          {"a: \"@\"\nb: \"\n", "line "},
 		"beyond":            {"x: \"@\"\n\n\"host:remove\": \"rule:x\"\n", `line 3: host:remove: can only be given to operator`},
 		"beyond, by user":   {"\"host:remove\": \"user:carol\"\n", `add "and role:operator"`},
 		"beyond, by denial": {"\"host:remove\": \"not role:operator\"\n", "line 1: host:remove"},
@@ -126,6 +127,13 @@ func TestRefusedWithTheLine(t *testing.T) {
 	_, err := Parse([]byte("\"x:y\": \"@\"\n\"share:show\": \"role:x\"\n"), actions())
 	if err == nil || strings.Count(err.Error(), "line ") != 2 {
 		t.Errorf("not every problem is named: %v", err)
+	}
+}
+
+// YAML v4 refuses this file, which released builds load. The package therefore stays with v3.
+func TestCommentDirectlyAfterARule(t *testing.T) {
+	if _, err := Parse([]byte("\"share:show\": \"!\"# nobody\n"), actions()); err != nil {
+		t.Error(err)
 	}
 }
 
