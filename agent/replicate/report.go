@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
@@ -109,32 +108,6 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 		// A secondary has no quota, so every size counts as applied.
 		r.AppliedSizeGib = w.s.a.GetSizeGib()
 	}
-}
-
-// completeUntil returns the time up to which a snapshot has the share's writes. A former owner may have taken it after it
-// was replaced, and it then lacks all writes of the later epochs. Another tool's snapshot of a copy has no more than the one before.
-func (s *state) completeUntil(v zfs.Version) time.Time {
-	if shared, ok := s.f.versions.Find(s.tail.shared); ok && s.following() && s.mayBeTail() && v.GUID == s.f.versions.Newest().GUID {
-		v = shared
-	}
-	epoch := s.epochOf(v)
-	for _, e := range s.a.GetLineage() {
-		if epoch != 0 && e.GetEpoch() > epoch && e.GetAt() != nil && e.GetAt().AsTime().Before(v.Creation) && e.GetBaseGuid() != uint64(v.GUID) {
-			return e.GetAt().AsTime()
-		}
-	}
-	return v.Creation
-}
-
-// epochOf returns the epoch of a snapshot, or 0. If its name does not say, as with another tool's, that of the last earlier
-// one counts.
-func (s *state) epochOf(v zfs.Version) uint64 {
-	for _, earlier := range slices.Backward(s.f.versions) {
-		if epoch := naming.Epoch(earlier.Name, s.a.GetShareId()); epoch != 0 && earlier.CreateTXG <= v.CreateTXG {
-			return epoch
-		}
-	}
-	return naming.Epoch(v.Name, s.a.GetShareId())
 }
 
 // describeKey adds to the report whether this host has the key to serve an encrypted share.

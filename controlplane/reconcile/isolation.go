@@ -84,12 +84,14 @@ func (r *round) targetHasTakenOver(s *shareFacts) bool {
 	return discarded && !s.fencing.GetSealed() && wasActive && !said.GetWritable()
 }
 
-// leaveDiscardedEpoch moves a share past an epoch that a discarded log has used, too. A cancelled promotion can lead
-// to that epoch. Without a gap in the lineage, the other log's owner would take this log's for rolled back.
+// leaveDiscardedEpoch moves a share past the epochs that a discarded log has used. A cancelled promotion can leave it
+// among them. Without a gap in the lineage, the other log's owner would take this log's for rolled back.
 func (r *round) leaveDiscardedEpoch(s *shareFacts) {
 	epoch := s.fencing.GetEpoch()
-	usedByBoth := func(l *tarnv1.Loss) bool { return l.GetDiscarded() && l.GetReport().GetEpochFrom() == epoch }
-	if !s.fenced() && !raftfsm.Unsettled(s.Share) && slices.ContainsFunc(s.GetLosses(), usedByBoth) {
-		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), ForeignEpoch: epoch + 1})
+	for _, l := range s.GetLosses() {
+		if used := l.GetReport().GetEpochFrom(); l.GetDiscarded() && used >= epoch && !s.fenced() && !raftfsm.Unsettled(s.Share) {
+			r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), ForeignEpoch: max(used, epoch+1)})
+			return
+		}
 	}
 }

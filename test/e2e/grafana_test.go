@@ -101,7 +101,7 @@ func (g *grafana) withoutLeader(web string) {
 	g.sees("tarn", "", panels{"$share": `elsewhere \(default\)`, "Hosts down": `0 <green>`, "Hosts that are down": ``, "Alerts that fire": ``})
 }
 
-// installGrafana installs Grafana's libraries, 600 MB, in the user's cache. It returns their directory.
+// installGrafana installs Grafana's libraries, 500 MB, in the user's cache. It returns their directory.
 func installGrafana(t *testing.T) string {
 	if _, err := exec.LookPath("npm"); err != nil {
 		requireAll(t, "npm and Node.js 26 are not installed")

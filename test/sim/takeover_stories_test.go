@@ -99,17 +99,27 @@ func TestDiscardedLogHasEndedARecovery(t *testing.T) {
 
 // The lost pool ends the share's standing right. s1 completes the failover alone, and the log of s2, in which it still runs, prevails.
 func TestDiscardedLogHasCompletedTheFailoverOfALostPool(t *testing.T) {
-	replay(t, 34000606, cluster{Shape: twoServers, Hosts: 2, LongLeases: true, FirstCopy: 5 * time.Second}, `
-		0s share a s2 readable auto
-		0s copy a s1
-		2.99s snapshot a u
-		0s lose-pool s2
-		0s slow-unmounts s1
-		190ms fail-over s2
-		34.85s off s2
-		0s take-over s1
-		9.85s off s1
-		1.65s boot s2
-		0s take-over s2
-	`)
+	for name, steps := range map[string]struct{ first, alone, last string }{
+		"the pool returns":    {"0s wait", "0s wait", "0s wait"},
+		"the pool stays lost": {"0s wait", "0s wait", "0s boot s1 \n 30s force a s1 \n 60s wait"},
+		"two epochs":          {"0s on-isolation a stop", "20s revert a 5s \n 20s wait", "0s wait"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			replay(t, 34000606, cluster{Shape: twoServers, Hosts: 2, LongLeases: true, FirstCopy: 5 * time.Second}, `
+				0s share a s2 readable auto
+				0s copy a s1
+				`+steps.first+`
+				2.99s snapshot a u
+				0s lose-pool s2
+				0s slow-unmounts s1
+				190ms fail-over s2
+				34.85s off s2
+				0s take-over s1
+				`+steps.alone+`
+				9.85s off s1
+				1.65s boot s2
+				0s take-over s2
+				`+steps.last)
+		})
+	}
 }
