@@ -41,15 +41,28 @@ func (o *oracle) lookAtWriters() {
 // recovers notes that an operator has agreed to the plan of a recovery.
 func (o *oracle) recovers(group *tarnv1.Share, plan *tarnv1.RecoveredShare) {
 	for _, s := range o.membersOf(group) {
-		owner, moment := o.ownerOf(s), plan.GetMoment()
-		for _, row := range plan.GetRows() {
-			if row.GetName() == s.GetName() {
-				moment = cmp.Or(row.GetState().GetTakenAt(), moment)
-			}
-		}
+		owner, moment := o.ownerOf(s), cmp.Or(rowOf(plan, s).GetState().GetTakenAt(), plan.GetMoment())
 		o.givenUp[formerOwner{o.hostOf(owner), owner.GetId()}] = true
 		o.ledgerOf(s.GetId()).recovery = &recovery{moment: moment.AsTime(), from: owner.GetId()}
 	}
+}
+
+// addLateMembers takes the times from a recovery's answer, if the first copy of a member has arrived only after the plan.
+func (o *oracle) addLateMembers(group *tarnv1.Share, plan, done *tarnv1.RecoveredShare) {
+	for _, s := range o.membersOf(group) {
+		if r := o.ledgerOf(s.GetId()).recovery; r != nil && done.GetDatasets() > plan.GetDatasets() && rowOf(done, s) != nil {
+			r.moment = rowOf(done, s).GetState().GetTakenAt().AsTime()
+		}
+	}
+}
+
+func rowOf(plan *tarnv1.RecoveredShare, s *tarnv1.Share) *tarnv1.RecoveredDataset {
+	for _, row := range plan.GetRows() {
+		if row.GetName() == s.GetName() {
+			return row
+		}
+	}
+	return nil
 }
 
 // isExcused reports whether a mount is that of a former owner which no node can have told of the recovery.

@@ -258,7 +258,10 @@ func (w *world) recoverShare(args []string) error {
 	}
 	w.oracle.recovers(share, plan.GetShares()[0])
 	req.DryRun = false
-	_, err = ask(w, w.api.Replicas.RecoverShares, req)
+	done, err := ask(w, w.api.Replicas.RecoverShares, req)
+	if canRecover(done, share) {
+		w.oracle.addLateMembers(share, plan.GetShares()[0], done.GetShares()[0])
+	}
 	return err
 }
 
