@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httputil"
@@ -95,7 +96,10 @@ func (p *relay) mayRelay(v *raftfsm.View, r *http.Request, who Caller) bool {
 func (p *relay) pass(w http.ResponseWriter, r *http.Request, leader string, fallback func()) {
 	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), relayKey{}, &relayedCall{leader, fallback}), relayTime)
 	defer cancel()
-	p.proxy.ServeHTTP(w, r.WithContext(ctx))
+	defer r.Body.Close() // the transport may outlive this handler, and must not read on
+	out := r.WithContext(ctx)
+	out.Body = io.NopCloser(r.Body) // a transport that cannot connect closes the body, which fallback still needs
+	p.proxy.ServeHTTP(w, out)
 }
 
 // relayedCaller authenticates the original caller of a request that the control-plane node by has
