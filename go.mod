@@ -2,11 +2,8 @@ module tarn
 
 go 1.27.5
 
-// raft-boltdb/v2 v2.3.1 imports go-metrics/compat, which go-metrics v0.7.0 no longer has, and other
-// dependencies require v0.7.0. Remove this line once raft-boltdb builds without that package.
-replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
-
 require (
+	// Not v2: the types of v1 are in the released packages proto and controlplane/client.
 	connectrpc.com/connect v1.21.1
 	connectrpc.com/grpcreflect v1.3.1
 	github.com/BurntSushi/toml v1.6.0
@@ -27,13 +24,14 @@ require (
 	github.com/hashicorp/go-metrics v0.7.0
 	github.com/hashicorp/memberlist v0.7.0
 	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft-boltdb/v2 v2.3.1
+	github.com/hashicorp/raft-boltdb/v2 v2.4.2
 	github.com/prometheus/client_golang v1.25.0
 	github.com/rogpeppe/go-internal v1.16.0
 	github.com/vishvananda/netlink v1.3.1
 	github.com/wneessen/go-mail v0.8.2
 	github.com/zeebo/blake3 v0.3.0
 	go.etcd.io/bbolt v1.5.1
+	// Not v4: it refuses a comment directly after a quoted rule, which released builds load from a policy file.
 	go.yaml.in/yaml/v3 v3.0.6
 	golang.org/x/net v0.65.0
 	golang.org/x/sync v0.25.0
@@ -45,7 +43,6 @@ require (
 )
 
 require (
-	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/boltdb/bolt v1.3.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
