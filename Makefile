@@ -61,10 +61,11 @@ demo: build ## Start a cluster of real processes and walk through what tarn does
 	@./$(TARN) demo --storage $(STORAGE) $(if $(FULL),--full) $(if $(KEEP),--keep) $(if $(SCRAPE),--scrape $(SCRAPE)) $(if $(PACE),--pace $(PACE))
 
 # Most tests wait more than they compute, so several packages run on each processor, the longest first.
+# On a slow or busy machine, a package can therefore need more than Go's limit of ten minutes.
 # gotestsum prints a line for each package, and the output of failed tests at the end.
 LONGEST  := ./test/sim ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./agent/privsep ./test/adoption ./test/deploy ./agent ./agent/deadman
 GOTEST   := $(TOOLS)/gotestsum --format standard-quiet --hide-summary skipped
-GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 $(GOTESTFLAGS)
+GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 -timeout 45m $(GOTESTFLAGS)
 COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAILED failed, $$TESTS_SKIPPED skipped
 
 .PHONY: test
