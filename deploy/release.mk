@@ -41,10 +41,10 @@ deb rpm: needs-go $(TOOLS)/nfpm-$(NFPM_VERSION)
 dist: needs-go $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build deb, rpm and tar for amd64 and arm64 into DIST, with SHA256SUMS.
 	$(PACK) '$(DIST_ARCHS)' 'deb rpm tar' SHA256SUMS
 
-# proto/released holds a protobuf image and the Go sources of the public packages for each released
-# commit. API clients depend on the names of fields; the Raft log and snapshots only on their numbers.
+# proto/released holds a protobuf image and the Go sources of the public packages of the last
+# release. API clients depend on the names of fields; the Raft log and snapshots only on their numbers.
 .PHONY: breaking
-breaking: tools-proto $(TOOLS)/apidiff-$(APIDIFF_VERSION) ## Fail if messages or importable Go packages are incompatible with a release.
+breaking: tools-proto $(TOOLS)/apidiff-$(APIDIFF_VERSION) ## Fail if messages or importable Go packages are incompatible with the last release.
 	@for image in proto/released/*.binpb.gz; do \
 	  $(TOOLS)/buf breaking --against $$image && \
 	  $(TOOLS)/buf breaking --against $$image --config '{"version":"v2","modules":[{"path":"proto"}],"breaking":{"use":["WIRE"]}}' || exit 1; done
