@@ -22,6 +22,7 @@ import (
 	"tarn/agent/conf"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/observe"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/zfs/zfstest"
@@ -293,7 +294,7 @@ func newHost(t *testing.T, p *plane, ca *identity.CA, name string) *host {
 	h := &host{t: t, plane: p, dir: dir, id: issue(t, ca, filepath.Join(dir, "data", "pki"), identity.RoleAgent)}
 	h.cfg = Config{
 		Name: name, DataDir: filepath.Join(dir, "data"), AvailabilityZone: "az-" + name, ControlPlane: p,
-		Advertise: free(t), ReportInterval: 500 * time.Millisecond,
+		Advertise: testenv.FreeAddress(t), ReportInterval: 500 * time.Millisecond,
 		Lease:  conf.LeaseConfig{Duration: leaseDuration, Renew: leaseRenew, Margin: leaseMargin},
 		Pools:  []conf.PoolConfig{{Name: "tank", Path: filepath.Join(dir, "tank"), Capacity: 1 << 30, ReplicationDomain: "d"}},
 		Logger: logger(t),
@@ -311,26 +312,6 @@ func logger(t *testing.T) *slog.Logger {
 	}
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
-
-// free finds a port, at an address of this process's own: one on 127.0.0.1 is given to
-// somebody else as soon as it is let go of. None is found twice.
-func free(t *testing.T) string {
-	t.Helper()
-	pid := os.Getpid()
-	for {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.%d:0", 1+pid>>14&0x7f, pid>>7&0x7f, 1+pid&0x7f))
-		if err != nil {
-			t.Fatal(err)
-		}
-		address := l.Addr().String()
-		_ = l.Close()
-		if _, before := found.LoadOrStore(address, true); !before {
-			return address
-		}
-	}
-}
-
-var found sync.Map // what free has given
 
 func (h *host) start() {
 	h.t.Helper()

@@ -36,7 +36,7 @@ func TestUnprivilegedAgentExportsThroughItsHelper(t *testing.T) {
 	p, ca := newPlane(), newCA(t)
 	h, _ := newZFSHost(t, p, ca)
 	testenv.Programs(t, "ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "unshare")
-	h.cfg.Export = conf.ExportConfig{Server: conf.ExportGanesha, Listen: free(t), AnyPort: true}
+	h.cfg.Export = conf.ExportConfig{Server: conf.ExportGanesha, Listen: testenv.FreeAddress(t), AnyPort: true}
 	h.withHelper()
 	share, replica := ids(t)
 	as := active(share, replica, 1)

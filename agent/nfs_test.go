@@ -31,7 +31,7 @@ func TestStoppedAgentConfirmsNoWritesOverNFS(t *testing.T) {
 	testenv.Programs(t, "nfs-cp")
 	p, ca := newPlane(), newCA(t)
 	h := newHost(t, p, ca, "a")
-	h.cfg.Export = conf.ExportConfig{Server: conf.ExportEmbedded, Listen: free(t), AnyPort: true}
+	h.cfg.Export = conf.ExportConfig{Server: conf.ExportEmbedded, Listen: testenv.FreeAddress(t), AnyPort: true}
 	share, replica := ids(t)
 	as := active(share, replica, 1)
 	as.Exports.Squash = tarnv1.Squash_SQUASH_NONE

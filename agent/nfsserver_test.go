@@ -9,6 +9,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/workers/workerstest"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -17,7 +18,7 @@ import (
 func TestHungNFSServerIsNoticed(t *testing.T) {
 	p := newPlane()
 	h := newHost(t, p, newCA(t), "a")
-	h.cfg.Export = conf.ExportConfig{Server: conf.ExportEmbedded, Listen: free(t), AnyPort: false}
+	h.cfg.Export = conf.ExportConfig{Server: conf.ExportEmbedded, Listen: testenv.FreeAddress(t), AnyPort: false}
 	share, replica := ids(t)
 	h.assign(active(share, replica, 1))
 	h.start()

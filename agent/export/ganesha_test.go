@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -19,18 +18,7 @@ import (
 
 const shareFSID = "0198f0aa-1111-7222-8333-444455556666"
 
-// freePort finds a port at an address of this process's own: one on 127.0.0.1 may be somebody
-// else's before a server listens there.
-func freePort(t *testing.T) netip.AddrPort {
-	t.Helper()
-	pid := os.Getpid()
-	ln, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.%d:0", 1+pid>>14&0x7f, pid>>7&0x7f, 1+pid&0x7f))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().(*net.TCPAddr).AddrPort()
-}
+func freePort(t *testing.T) netip.AddrPort { return netip.MustParseAddrPort(testenv.FreeAddress(t)) }
 
 // shortDir is a directory with a path short enough for sockets.
 func shortDir(t *testing.T) string {

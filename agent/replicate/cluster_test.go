@@ -5,11 +5,8 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -27,6 +24,7 @@ import (
 	"tarn/agent/keys"
 	"tarn/agent/stream"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
@@ -135,28 +133,8 @@ func (c *cluster) newHost(ca *identity.CA, on maker, i int) *testHost {
 	if h.tls, err = identity.LoadMaterial(dir); err != nil {
 		c.t.Fatal(err)
 	}
-	h.addr = c.address()
+	h.addr = testenv.FreeAddress(c.t)
 	return h
-}
-
-// given are the addresses that hosts of this process have or had: a host that is down
-// keeps its own.
-var given sync.Map
-
-// address is a free one for a host. It is on an IP of this process's own: a port of
-// 127.0.0.1 is given to somebody else as soon as it is let go of.
-func (c *cluster) address() string {
-	c.t.Helper()
-	pid := os.Getpid()
-	for {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.%d:0", 1+pid>>14&0x7f, pid>>7&0x7f, 1+pid&0x7f))
-		c.must(err)
-		addr := l.Addr().String()
-		c.must(l.Close())
-		if _, again := given.LoadOrStore(addr, true); !again {
-			return addr
-		}
-	}
 }
 
 // start runs the host's agent parts with a fresh worker: what a process start is.

@@ -6,13 +6,15 @@ import (
 	"os"
 	"testing"
 
+	"tarn/internal/testenv"
+
 	"github.com/hashicorp/raft"
 )
 
 // copyOf stops a member, and returns one with the same files that has not started.
 func (c *cluster) copyOf(m *member) *member {
 	c.t.Helper()
-	clone := &member{t: c.t, dir: c.t.TempDir(), addr: anyPort()}
+	clone := &member{t: c.t, dir: c.t.TempDir(), addr: testenv.FreeAddress(c.t)}
 	if err := errors.Join(m.stop(), os.CopyFS(clone.dir, os.DirFS(m.dir))); err != nil {
 		c.t.Fatal(err)
 	}
@@ -131,7 +133,7 @@ func TestServerMovesWhileItsFormerAddressAnswers(t *testing.T) {
 			}
 			there := holder(c, moved)
 			c.mu.Lock()
-			there.alsoAt, moved.addr = moved.addr, anyPort()
+			there.alsoAt, moved.addr = moved.addr, testenv.FreeAddress(t)
 			c.mu.Unlock()
 			c.start(moved)
 			eventually(t, "the new address is known", func() bool { return c.listedAt(moved.node.ID()) == moved.addr })

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -26,13 +28,6 @@ func TestMain(m *testing.M) {
 		_ = os.Setenv("TMPDIR", "/dev/shm") // never fails
 	}
 	os.Exit(m.Run())
-}
-
-// anyPort is on an address that no other process uses, where a member that starts again
-// finds its port free.
-func anyPort() string {
-	pid := os.Getpid()
-	return fmt.Sprintf("127.%d.%d.%d:0", 1+pid>>14&0x7f, pid>>7&0x7f, 1+pid&0x7f)
 }
 
 // fast suits three nodes that share two cores with the race detector.
@@ -221,7 +216,7 @@ func (c *cluster) Join(ctx context.Context, addr string, req JoinRequest) (JoinA
 // add makes a member and starts it.
 func (c *cluster) add(config func(*Config)) *member {
 	c.t.Helper()
-	m := &member{t: c.t, dir: c.t.TempDir(), addr: anyPort(), config: config}
+	m := &member{t: c.t, dir: c.t.TempDir(), addr: testenv.FreeAddress(c.t), config: config}
 	c.t.Cleanup(func() { _ = m.stop() })
 	c.start(m)
 	return m

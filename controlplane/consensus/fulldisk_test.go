@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tarn/internal/testenv"
 )
 
 // smallDisk mounts a file system of its own below the test's directory.
@@ -50,7 +52,7 @@ func fill(t *testing.T, dir string) (ballast string) {
 // (test/faults.md, row 23).
 func TestFullDiskEndsTheNodeAndNotTheCluster(t *testing.T) {
 	c := &cluster{t: t}
-	first := &member{t: t, dir: filepath.Join(smallDisk(t, "8m"), "raft"), addr: anyPort(),
+	first := &member{t: t, dir: filepath.Join(smallDisk(t, "8m"), "raft"), addr: testenv.FreeAddress(t),
 		config: func(cfg *Config) { cfg.BootstrapExpect = 1 }}
 	t.Cleanup(func() { _ = first.stop() })
 	c.start(first)

@@ -114,7 +114,7 @@ func removedWhileAway(t *testing.T, moves bool) {
 		t.Fatal(err)
 	}
 	if moves {
-		gone.addr = anyPort()
+		gone.addr = testenv.FreeAddress(t)
 	}
 	c.start(gone)
 	if err := gone.ended(); !errors.Is(err, ErrRemoved) {
@@ -146,7 +146,7 @@ func TestLeaderRefusesTheJoinOfARemovedServer(t *testing.T) {
 	if err := errors.Join(gone.stop(), c.leader().node.RemoveServer(t.Context(), gone.node.ID())); err != nil {
 		t.Fatal(err)
 	}
-	gone.addr, gone.config = anyPort(), func(cfg *Config) { cfg.Peers = deafToQuestions{c} }
+	gone.addr, gone.config = testenv.FreeAddress(t), func(cfg *Config) { cfg.Peers = deafToQuestions{c} }
 	c.start(gone)
 	if err := gone.ended(); !errors.Is(err, ErrRemoved) {
 		t.Fatalf("it has ended with %v", err)
@@ -274,7 +274,7 @@ func TestMovedServerTellsItsNewAddress(t *testing.T) {
 	}
 	before, leader := moved.addr, c.leader()
 	c.mu.Lock()
-	moved.addr = anyPort()
+	moved.addr = testenv.FreeAddress(t)
 	c.mu.Unlock()
 	moved.config = func(cfg *Config) { cfg.Join = []string{leader.addr} }
 	c.start(moved)
@@ -299,7 +299,7 @@ func TestMovedServerIsNeededForTheElection(t *testing.T) {
 	r := stayed.node.raft.Load()
 	_ = r.Barrier(0).Error() // it appends an entry that it cannot commit
 	c.mu.Lock()
-	others[0].addr = anyPort()
+	others[0].addr = testenv.FreeAddress(t)
 	c.mu.Unlock()
 	c.start(others[0])
 	eventually(t, "the new address is known", func() bool {
