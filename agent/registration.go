@@ -19,6 +19,7 @@ import (
 	"tarn/internal/extraspec"
 	"tarn/internal/loop"
 	"tarn/internal/machine"
+	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -58,6 +59,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 		Id: r.control.host, Name: r.cfg.Name, AvailabilityZone: r.cfg.AvailabilityZone, Address: r.cfg.Advertise,
 		Backend: r.cfg.Backend, Version: r.cfg.Version, FenceClass: r.lease.Class(), SessionId: r.control.session,
 		Capabilities: r.storage.features(ctx, r.cfg), GossipAddress: r.ring.Address(ctx), Machine: r.cfg.Machine,
+		Release: uint32(cmp.Or(r.cfg.Release, release.Current)),
 	}
 	if host.Offsite = r.cfg.Offsite.Enabled; host.GetOffsite() {
 		host.Address = ""
@@ -109,64 +111,38 @@ func describePool(p conf.PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 }
 
 // features returns the host's capabilities, which share types can require. If the storage does not
-// respond, it returns a minimal set: the host registers anyway, and again once the storage works.
+// respond, it leaves those of the storage out: the host registers anyway, and again once the storage works.
 func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]string {
+	all := map[string]string{"storage_engine": cfg.Storage}
+	for _, name := range constantFeatures() {
+		all[name] = "true"
+	}
+	maps.Copy(all, exportFeatures(cfg.Export.Server))
 	able, err := s.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
-		return map[string]string{
-			"storage_engine": cfg.Storage, standingFeature: "true", pledgeFeature: "true", inPlaceFeature: "true", backupFeature: "true",
-			extraspec.AnonUIDKey: "true", extraspec.KeepsNamesCapability: "true",
-		}
+		return all
 	}
-	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
+	all["storage_engine"], all["storage_version"] = able.Engine, able.Version
 	for name, on := range map[string]bool{
 		"zfs_resume": able.Resume, "zfs_bookmarks": able.Bookmarks, "zfs_written": able.Written,
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
-		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true, treePastFeature: true, recoveryFeature: true, backupFeature: true,
-		arrivalFeature: true, proofFeature: true, targetFeature: true, pledgeFeature: true, extraspec.OneInstantKey: true,
-		extraspec.AnonUIDKey: true, extraspec.KeepsNamesCapability: true, offersFeature: true,
+		encryptionFeature: able.Encryption,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
-	maps.Copy(all, exportFeatures(cfg.Export.Server))
 	return all
 }
 
-// revertFeature is the capability to revert a share to a snapshot.
-const revertFeature = extraspec.RevertKey
-
-// standingFeature is the capability to hold standing rights. The leader assumes that a host without it
-// holds none.
-const standingFeature = "standing_rights"
-
-// pledgeFeature is the capability to give and use pledges.
-const pledgeFeature = "pledges"
-
-// inPlaceFeature is the capability to keep replicas in place.
-const inPlaceFeature = "in_place"
-
-// treePastFeature is the capability to revert and clone trees.
-const treePastFeature = "tree_past"
-
-// recoveryFeature is the capability to list copies, to lend them, and to keep all states that a recovery brings.
-const recoveryFeature = "recovery"
-
-// arrivalFeature is the capability to compare datasets with the rows of a recovery.
-const arrivalFeature = "recovery_check"
-
-// offersFeature is the capability to list offered datasets, and to continue from them.
-const offersFeature = "offers"
-
-// proofFeature is the capability to list snapshots for a removal, and to obey its check.
-const proofFeature = "removal_check"
-
-// targetFeature is the capability to report checked_op_id.
-const targetFeature = "target_check"
-
-// backupFeature is the capability that share types with tarn:backup=on require.
-const backupFeature = extraspec.BackupKey
+// constantFeatures returns the flags that every host has. A leader of 0.9, the log's rules and share types read them.
+// Add none: new behaviour asks package release.
+func constantFeatures() []string {
+	return []string{
+		extraspec.RevertKey, extraspec.BackupKey, extraspec.OneInstantKey, extraspec.AnonUIDKey, extraspec.KeepsNamesCapability,
+		"standing_rights", "pledges", "in_place", "tree_past", "recovery", "recovery_check", "offers", "removal_check", "target_check",
+	}
+}
 
 // encryptionFeature is the capability that share types with tarn:encryption=on require.
 const encryptionFeature = extraspec.EncryptionKey

@@ -11,6 +11,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -75,7 +76,7 @@ func (h *harness) serveAgent(a *fakeAgent, name, zone string) *fakeAgent {
 func (a *fakeAgent) register(name, zone, address string) error {
 	_, err := a.cl.Agent.Register(context.Background(), &tarnv1.RegisterRequest{Host: &tarnv1.Host{
 		Id: a.id, Name: name, AvailabilityZone: zone, Address: a.h.agentPort, Backend: "dir", SessionId: a.session,
-		FenceClass: a.class, GossipAddress: address, Machine: a.machine,
+		FenceClass: a.class, GossipAddress: address, Machine: a.machine, Release: uint32(release.Current),
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", ReplicationDomain: "test", TotalCapacityGib: 1_000_000, FreeCapacityGib: 1_000_000,
 			ReplicationTypes: []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_READABLE},

@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/audit"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -69,7 +70,7 @@ func TestNodeGoesOnWithItsAuditFile(t *testing.T) {
 	h.nodes[0].stop(t)
 	cfg := h.nodes[0].cfg
 	var err error
-	cfg.Socket, cfg.AdminSocket = listen(t, cfg.Listen), socket(t)
+	cfg.Socket, cfg.AdminSocket = listen(t, cfg.Listen), testenv.Listen(t)
 	h.nodes = nil
 	h.start(cfg)
 	h.raised()
@@ -107,7 +108,7 @@ func (h *harness) raised() {
 	h.leader()
 	h.await("the newest command version on every node", func() bool {
 		for _, n := range h.nodes {
-			if n.View().CommandVersion() < raftfsm.Version6 {
+			if n.View().CommandVersion() < raftfsm.CommandVersion {
 				return false
 			}
 		}

@@ -24,7 +24,7 @@ func lonely(t *testing.T, off string) *harness {
 		t.Fatal(err)
 	}
 	h := &harness{t: t, ca: ca, agentPort: testenv.ClosedPort(t)}
-	cfg := h.config([]net.Listener{socket(t)}, 0)
+	cfg := h.config([]net.Listener{testenv.Listen(t)}, 0)
 	cfg.Lease = controlplane.LeaseConfig{
 		Duration: 600 * time.Millisecond, Wait: 1700 * time.Millisecond, Renew: 100 * time.Millisecond, Margin: 200 * time.Millisecond,
 	}

@@ -18,6 +18,7 @@ import (
 	"tarn/controlplane/gossip"
 	"tarn/controlplane/identity"
 	"tarn/internal/config"
+	"tarn/internal/release"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -71,8 +72,8 @@ func register(t *testing.T, h *harness, id string) {
 	agent := h.as(identity.Subject{Role: identity.RoleAgent, ID: id})
 	_, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: &tarnv1.Host{
 		Id: id, Name: "alpha", AvailabilityZone: "z", Address: testenv.ClosedPort(t), Backend: "dir", SessionId: "one",
-		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
-		Pools:      []*tarnv1.Pool{{Name: "tank", TotalCapacityGib: 10, FreeCapacityGib: 10, Health: "ONLINE", StorageProtocol: "NFS"}},
+		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, Release: uint32(release.Current),
+		Pools: []*tarnv1.Pool{{Name: "tank", TotalCapacityGib: 10, FreeCapacityGib: 10, Health: "ONLINE", StorageProtocol: "NFS"}},
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -128,7 +129,7 @@ func gossiping(t *testing.T) (*harness, *runningNode, []byte) {
 	key := bytes.Repeat([]byte{5}, 32)
 	cfg.Gossip = config.Gossip{Bind: "127.0.0.1:0", Profile: "local", KeyFile: filepath.Join(cfg.DataDir, "gossip.key")}
 	cfg.Hosts = controlplane.HostsConfig{TTL: time.Hour, ReportInterval: time.Minute} // silence is not what is tested
-	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), socket(t)
+	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), testenv.Listen(t)
 	if _, err := controlplane.New(cfg); err == nil || !strings.Contains(err.Error(), "needs a key") {
 		t.Fatalf("gossip without a key: %v", err)
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"flag"
-	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -71,7 +70,7 @@ func newHarness(t testing.TB, size int, change ...func(*controlplane.Config)) *h
 	h := &harness{t: t, ca: ca, agentPort: testenv.ClosedPort(t)}
 	sockets := make([]net.Listener, size)
 	for i := range sockets {
-		sockets[i] = socket(t)
+		sockets[i] = testenv.Listen(t)
 	}
 	for i := range size {
 		cfg := h.config(sockets, i)
@@ -88,25 +87,13 @@ func newHarness(t testing.TB, size int, change ...func(*controlplane.Config)) *h
 	return h
 }
 
-// socket listens on an address that no other process uses, where a node that starts again
-// finds its port free.
-func socket(t testing.TB) net.Listener {
-	t.Helper()
-	pid := os.Getpid()
-	l, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.%d:0", 1+pid>>14&0x7f, pid>>7&0x7f, 1+pid&0x7f))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
-
 func (h *harness) config(sockets []net.Listener, i int) controlplane.Config {
 	cfg := controlplane.Config{
 		DataDir:         h.t.TempDir(),
 		Advertise:       sockets[i].Addr().String(),
 		Listen:          sockets[i].Addr().String(),
 		Socket:          sockets[i],
-		AdminSocket:     socket(h.t),
+		AdminSocket:     testenv.Listen(h.t),
 		BootstrapExpect: len(sockets),
 		Raft:            controlplane.RaftConfig{HeartbeatTimeout: 500 * time.Millisecond, PromoteAfter: 200 * time.Millisecond},
 		Lease: controlplane.LeaseConfig{

@@ -13,6 +13,7 @@ import (
 
 	"tarn/controlplane"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -36,7 +37,7 @@ func TestDivergedNodeStops(t *testing.T) {
 	forge(t, victim.cfg)
 	h.nodes = without(h.nodes, victim)
 	cfg := victim.cfg
-	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), socket(t)
+	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), testenv.Listen(t)
 	// It must not be the one that leads, or the others would be those that differ.
 	cfg.Raft.HeartbeatTimeout = time.Minute
 	back, err := controlplane.New(cfg)

@@ -57,7 +57,7 @@ func (n *Node) lead(ctx context.Context, term uint64) error {
 	// lease.
 	n.leases.Lead(now)
 	n.soft.Lead(now)
-	if err := n.initCluster(ctx); err != nil {
+	if err := n.openLog(ctx); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -83,22 +83,21 @@ func (n *Node) lead(ctx context.Context, term uint64) error {
 	return err
 }
 
-// initCluster writes the cluster id into a new log. If the log belongs to another cluster, it stops
-// the node.
-func (n *Node) initCluster(ctx context.Context) error {
-	mine := n.material.Identity().Cluster
-	switch stored := n.fsm.View().ClusterID(); stored {
-	case mine:
-		return nil
-	case "":
-		return n.decide(ctx, &raftv1.Command{Verb: &raftv1.Command_InitCluster{
-			InitCluster: &raftv1.InitCluster{ClusterId: mine},
-		}})
-	default:
+// openLog prepares the log for this leader's commands: it raises the version of an old or new log, and writes the cluster
+// id into a new one. If the log belongs to another cluster, it stops the node.
+func (n *Node) openLog(ctx context.Context) error {
+	mine, stored := n.material.Identity().Cluster, n.fsm.View().ClusterID()
+	if stored != "" && stored != mine {
 		err := fmt.Errorf("the log is of cluster %q, this node's certificate of %q", stored, mine)
 		n.consensus.Fail(err)
 		return err
 	}
+	if err := n.gate.open(ctx, n.decide); err != nil || stored == mine {
+		return err
+	}
+	return n.decide(ctx, &raftv1.Command{Verb: &raftv1.Command_InitCluster{
+		InitCluster: &raftv1.InitCluster{ClusterId: mine},
+	}})
 }
 
 // decide proposes a command on the leader's own behalf. It also returns an error if the state machine

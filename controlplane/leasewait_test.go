@@ -38,7 +38,7 @@ func TestLeasesOfAnotherLengthAreWaitedFor(t *testing.T) {
 	restart := func(n *runningNode) {
 		t.Helper()
 		cfg := n.cfg
-		cfg.Lease, cfg.Socket, cfg.AdminSocket = leases(short), again(t, cfg.Listen), socket(t)
+		cfg.Lease, cfg.Socket, cfg.AdminSocket = leases(short), again(t, cfg.Listen), testenv.Listen(t)
 		h.nodes = slices.DeleteFunc(h.nodes, func(other *runningNode) bool { return other == n })
 		h.start(cfg)
 	}

@@ -48,14 +48,7 @@ func (l *commandLog) Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm
 	if cmd.GetActor() == "" {
 		cmd.Actor = "leader"
 	}
-	if l.gate.state.View().CommandVersion() >= raftfsm.Version6 {
-		cmd.Audit = audit.Note(cmd)
-	} else {
-		cmd.Audit = nil // An older member would not keep the record.
-	}
-	if l.gate.state.View().CommandVersion() < raftfsm.Version6 {
-		cmd.Key = nil // An older member would ignore the idempotency key and apply a retry again.
-	}
+	cmd.Audit = audit.Note(cmd)
 	verb := verbOf(cmd)
 	// An older node stores a field that it does not know as it comes, and its hash has to equal that of a newer one.
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(cmd)

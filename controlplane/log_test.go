@@ -34,11 +34,20 @@ func (l *overtaken) Propose(_ context.Context, data []byte) (any, uint64, error)
 	return l.fsm.Apply(&raft.Log{Index: l.index, Term: l.stored, Data: data}), l.index, nil
 }
 
+// raisedState returns the state of a log whose first entry has raised its version.
+func raisedState(t *testing.T) *raftfsm.FSM {
+	g := newGated(nil)
+	if err := g.open(t.Context(), g.propose); err != nil {
+		t.Fatal(err)
+	}
+	return g.fsm
+}
+
 // TestLeadershipLostWhileWaiting: the author hears that the outcome is unknown, the
 // state is as before, and the same command may be repeated.
 func TestLeadershipLostWhileWaiting(t *testing.T) {
-	fsm := raftfsm.New(raftfsm.Config{})
-	node := &overtaken{fsm: fsm, stored: 4}
+	fsm := raisedState(t)
+	node := &overtaken{fsm: fsm, index: 1, stored: 4}
 	counts := map[string]int{}
 	log := &commandLog{node: node, gate: newVersionGate(fsm), counted: func(_, result string) { counts[result]++ }}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_InitCluster{InitCluster: &raftv1.InitCluster{ClusterId: "c"}}}
@@ -59,11 +68,9 @@ func TestLeadershipLostWhileWaiting(t *testing.T) {
 	}
 }
 
-// TestKeysWaitForTheClustersVersion: members that would do a command again get it
-// without its key; later a repetition is known by it, and counted as one.
-func TestKeysWaitForTheClustersVersion(t *testing.T) {
-	fsm := raftfsm.New(raftfsm.Config{})
-	node := &overtaken{fsm: fsm, stored: 3}
+func TestRepetitionIsCountedAsOne(t *testing.T) {
+	fsm := raisedState(t)
+	node := &overtaken{fsm: fsm, index: 1, stored: 3}
 	counts := map[string]int{}
 	log := &commandLog{node: node, gate: newVersionGate(fsm), counted: func(_, result string) { counts[result]++ }}
 	send := func() *raftfsm.Result {
@@ -76,15 +83,6 @@ func TestKeysWaitForTheClustersVersion(t *testing.T) {
 		return res
 	}
 	send()
-	if send().Repeated || counts["applied"] != 2 {
-		t.Errorf("at version 1: counted %v", counts)
-	}
-	if _, err := log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
-		SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.Version6},
-	}}); err != nil {
-		t.Fatal(err)
-	}
-	send()
 	if !send().Repeated || counts["repeated"] != 1 {
 		t.Errorf("counted %v", counts)
 	}
@@ -92,8 +90,8 @@ func TestKeysWaitForTheClustersVersion(t *testing.T) {
 
 // TestOlderNodeStoresTheBytesThatANewerOneHashes: it cannot sort a map in a field that it does not know.
 func TestOlderNodeStoresTheBytesThatANewerOneHashes(t *testing.T) {
-	fsm := raftfsm.New(raftfsm.Config{})
-	node := &overtaken{fsm: fsm, stored: 3}
+	fsm := raisedState(t)
+	node := &overtaken{fsm: fsm, index: 1, stored: 3}
 	log := &commandLog{node: node, gate: newVersionGate(fsm), counted: func(_, _ string) {}}
 	record := &tarnv1.DiscardedRecord{UnstatedLosses: map[string]*tarnv1.Loss{}}
 	for i := range 20 {

@@ -15,6 +15,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -82,7 +83,7 @@ func (h *harness) newcomer(text string) controlplane.Config {
 	if err := identity.SaveNode(filepath.Join(cfg.DataDir, "pki"), res.GetCa(), res.GetCertificate(), key); err != nil {
 		h.t.Fatal(err)
 	}
-	cfg.Socket, cfg.AdminSocket = socket(h.t), socket(h.t)
+	cfg.Socket, cfg.AdminSocket = testenv.Listen(h.t), testenv.Listen(h.t)
 	cfg.Listen, cfg.Advertise = cfg.Socket.Addr().String(), cfg.Socket.Addr().String()
 	cfg.Join = res.GetControlAddresses()
 	return cfg
@@ -122,7 +123,7 @@ func TestCertificateIsRenewedBeforeItEnds(t *testing.T) {
 	h.nodes = nil
 	for _, n := range stopped {
 		cfg := n.cfg
-		cfg.Socket, cfg.AdminSocket = nil, socket(t)
+		cfg.Socket, cfg.AdminSocket = nil, testenv.Listen(t)
 		h.start(cfg)
 	}
 	for _, n := range h.nodes {

@@ -90,10 +90,7 @@ func (p *peers) at(addr string) tarnv1connect.OperatorServiceClient {
 // calling node.
 func (p *peers) commandVersion(ctx context.Context, addr string, self consensus.Server) (uint32, error) {
 	res, err := p.hello(ctx, addr, self)
-	if err != nil {
-		return 0, err
-	}
-	return max(1, res.GetCommandVersion()), nil
+	return res.GetCommandVersion(), err
 }
 
 // hello queries a member's command version and policy hash, without asking to join.

@@ -188,7 +188,7 @@ func (n *Node) askMember(ctx context.Context, s consensus.Server) (_ problem.Nod
 		Disk:           said.GetSystemDisk(),
 		KeystoneError:  said.GetKeystoneError(),
 		Version:        cmp.Or(n.peers.release(ctx, s.Addr), last.Version),
-		CommandVersion: max(1, said.GetCommandVersion()),
+		CommandVersion: said.GetCommandVersion(),
 	}, said.GetRulesHash()
 }
 

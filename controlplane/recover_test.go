@@ -32,7 +32,7 @@ func TestLostQuorumIsRecovered(t *testing.T) {
 		t.Fatalf("recover: %+v, %v", done, err)
 	}
 	cfg := survivor.cfg
-	cfg.Socket, cfg.AdminSocket, cfg.Join = again(t, cfg.Listen), socket(t), nil
+	cfg.Socket, cfg.AdminSocket, cfg.Join = again(t, cfg.Listen), testenv.Listen(t), nil
 	cfg.BootstrapExpect = 0
 	h.nodes = nil
 	h.start(cfg)

@@ -3,6 +3,7 @@ package controlplane_test
 import (
 	"encoding/base64"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -13,11 +14,12 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/controlplane"
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
-	"tarn/raftfsm"
 )
 
 // asked is a node that is asked with a token or a certificate, by a program that knows no leader.
@@ -118,12 +120,12 @@ func (a asked) survives(h *harness) {
 	})
 }
 
-// follower is one that knows the leader, and that it is of this version.
+// follower is one that knows the leader.
 func (h *harness) follower() (found *runningNode) {
 	h.t.Helper()
 	h.await("a follower that knows the leader", func() bool {
 		for _, n := range h.nodes {
-			if _, addr, _ := n.Consensus().Leader(); addr != "" && !n.Consensus().IsLeader() && n.View().CommandVersion() >= raftfsm.Version7 {
+			if _, addr, _ := n.Consensus().Leader(); addr != "" && !n.Consensus().IsLeader() {
 				found = n
 			}
 		}
@@ -244,5 +246,64 @@ func TestNodesLendNoRights(t *testing.T) {
 	files, err := filepath.Glob(controlplane.AuditDir(leader.cfg.DataDir) + "/refused/*")
 	if err != nil || !contain(t, files, `"remote":"1.2.3.4:5","via"`) || contain(t, files, `"remote":"127.`) {
 		t.Errorf("the audit file has a node's address for a caller's: %v, %v", files, err)
+	}
+}
+
+// A restarted node knows no record until a leader tells it how much of its log is committed.
+func TestNodeThatHasNotAppliedItsLogAsksForARepetition(t *testing.T) {
+	h := newHarness(t, 2)
+	h.raised()
+	made, err := h.operator().Operator.CreateUser(t.Context(), &tarnv1.CreateUserRequest{Name: "ann", Role: "operator"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stopped := h.nodes
+	h.nodes = nil
+	for _, n := range stopped {
+		n.stop(t)
+	}
+	start := func(n *runningNode) {
+		cfg := n.cfg
+		again, err := net.Listen("tcp", cfg.Listen)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.Socket, cfg.AdminSocket = again, testenv.Listen(t)
+		h.start(cfg)
+	}
+	start(stopped[0])
+
+	token, err := identity.ParseUserToken(made.GetToken())
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	h.issue(dir, identity.Subject{Role: identity.RoleOperator, ID: uuid.NewString()})
+	material, err := identity.LoadMaterial(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := stopped[0].cfg.Advertise
+	byToken := asked{t, addr, made.GetToken(), apitest.HTTPClient(t, token.ClientConfig())}
+	byCertificate := asked{t, addr, "", apitest.HTTPClient(t, material.ClientConfig(identity.RoleControl))}
+	const stale = `{"consistency": "CONSISTENCY_STALE"}`
+	for _, a := range []asked{byToken, byCertificate} {
+		for _, body := range []string{"{}", stale} {
+			if code, header, text := a.post("ShareService/ListShares", body); code != http.StatusServiceUnavailable || header.Get("Retry-After") == "" {
+				t.Errorf("%s: %d %v %s", body, code, header, text)
+			}
+		}
+	}
+	h.await("a status that says why", func() bool {
+		code, _, text := byCertificate.post("OperatorService/GetStatus", stale)
+		return code == http.StatusOK && strings.Contains(text, "NO_LEADER")
+	})
+
+	start(stopped[1])
+	byToken.survives(h)
+	h.await("its own answer", func() bool { return h.nodes[0].Consensus().HasAppliedLog() })
+	h.nodes[1].stop(t)
+	if code, _, text := byCertificate.post("ShareService/ListShares", stale); code != http.StatusOK {
+		t.Errorf("with its log applied, and without a leader: %d %s", code, text)
 	}
 }

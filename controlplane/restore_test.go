@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/backup"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -52,7 +53,7 @@ func (h *harness) makeType(name string) *tarnv1.ShareType {
 func (h *harness) empty(join ...string) controlplane.Config {
 	cfg := h.nodes[0].cfg
 	cfg.DataDir, cfg.PKIDir, cfg.BootstrapExpect, cfg.Join = h.t.TempDir(), "", 0, join
-	cfg.Socket, cfg.AdminSocket = socket(h.t), socket(h.t)
+	cfg.Socket, cfg.AdminSocket = testenv.Listen(h.t), testenv.Listen(h.t)
 	cfg.Listen, cfg.Advertise = cfg.Socket.Addr().String(), cfg.Socket.Addr().String()
 	cfg.Gossip.KeyFile = ""
 	h.certify(cfg.DataDir)

@@ -18,6 +18,7 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/gossip"
 	"tarn/internal/config"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -178,7 +179,7 @@ func TestRotationOfTheRingsKey(t *testing.T) {
 		return len(waits) == 1 && strings.Contains(waits[0], dead.ID()) && now.GetPhase() == tarnv1.GossipPhase_GOSSIP_PHASE_ADDING
 	})
 	cfg := dead.cfg
-	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), socket(t)
+	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), testenv.Listen(t)
 	h.start(cfg)
 	h.keysUntil("the rotation is over", func(now *tarnv1.GossipKeys) bool {
 		// Whoever leads now, and whoever asked again.

@@ -17,6 +17,7 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/raftfsm"
@@ -62,7 +63,7 @@ func (p *twoServers) takeOver(req *tarnv1.TakeOverRequest) {
 
 func (p *twoServers) startAgain(n *runningNode) *runningNode {
 	cfg := n.cfg
-	cfg.Socket, cfg.AdminSocket = nil, socket(p.t)
+	cfg.Socket, cfg.AdminSocket = nil, testenv.Listen(p.t)
 	return p.start(cfg)
 }
 

@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/internal/cause"
 	"tarn/internal/loop"
+	"tarn/internal/release"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -27,7 +28,8 @@ const (
 
 // versionGate admits only commands that every member can apply. The leader polls the members, and
 // raises the cluster's command version when the last of them has been upgraded. The version stays while a
-// server is awaited after a takeover, and a node below it gets no vote.
+// server is awaited after a takeover, and a node below it gets no vote. Only the step to raftfsm.OldestVersion does not
+// wait for silent or awaited servers, since no host could register meanwhile.
 type versionGate struct {
 	state   interface{ View() *raftfsm.View }
 	servers func() ([]consensus.Server, error)
@@ -58,8 +60,11 @@ func (g *versionGate) pass(ctx context.Context, cmd *raftv1.Command) error {
 	}
 	g.awaitRound(ctx)
 	have := g.state.View().CommandVersion()
-	if needs <= have {
+	switch {
+	case needs <= have:
 		return nil
+	case have < raftfsm.OldestVersion: // the leader is about to raise it, and a refusal would end an agent's standing rights
+		return consensus.ErrBusy
 	}
 	why := "the members were not asked yet"
 	if behind := g.Behind(); len(behind) > 0 {
@@ -118,15 +123,23 @@ func (g *versionGate) begin() {
 	}
 }
 
+// open raises a new log, or one of an old release, to raftfsm.OldestVersion or higher.
+func (g *versionGate) open(ctx context.Context, propose func(context.Context, *raftv1.Command) error) error {
+	if g.state.View().CommandVersion() >= raftfsm.OldestVersion {
+		return nil
+	}
+	return g.round(ctx, propose)
+}
+
 // round polls all members once, and raises the version to the highest that they all can apply.
 func (g *versionGate) round(ctx context.Context, propose func(context.Context, *raftv1.Command) error) error {
 	common, behind, err := g.common(ctx)
 	if err != nil {
 		return err
 	}
-	if have := g.state.View().CommandVersion(); common > have {
+	if next := max(common, raftfsm.OldestVersion); next > g.state.View().CommandVersion() {
 		err = propose(ctx, &raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
-			SetCommandVersion: &raftv1.SetCommandVersion{Version: common},
+			SetCommandVersion: &raftv1.SetCommandVersion{Version: next},
 		}})
 	}
 	g.mu.Lock()
@@ -140,22 +153,28 @@ func (g *versionGate) round(ctx context.Context, propose func(context.Context, *
 	return err
 }
 
+// oldMemberError names a member that runs a release before raftfsm.OldestVersion, and that raising the log would halt.
+type oldMemberError struct{ addr string }
+
+func (e *oldMemberError) Error() string { return release.Refusal(e.addr) }
+
 // common returns the highest version that all members can apply, at most this node's own, and a
 // sentence for each member that is behind this node. A member that does not answer counts as version
-// 0, and so does an awaited server.
-func (g *versionGate) common(ctx context.Context) (uint32, []string, error) {
+// 0, and so does an awaited server. The error may be an *oldMemberError.
+func (g *versionGate) common(ctx context.Context) (common uint32, behind []string, err error) {
+	common = g.newest
 	// Read this before the members: a server is among them when it ceases to be awaited.
-	if other := g.awaited(); other != nil {
-		return 0, []string{fmt.Sprintf("node %s at %s is not back from a takeover, and may run an older tarn", other.GetName(), other.GetAddress())}, nil
+	other := g.awaited()
+	if other != nil {
+		common = 0
+		behind = append(behind, fmt.Sprintf("node %s at %s is not back from a takeover, and may run an older tarn", other.GetName(), other.GetAddress()))
 	}
 	servers, err := g.servers()
 	if err != nil {
 		return 0, nil, err
 	}
-	common := g.newest
-	var behind []string
 	for _, s := range servers {
-		if s.ID == g.self {
+		if s.ID == g.self || s.ID == other.GetId() {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, askVersion)
@@ -165,6 +184,8 @@ func (g *versionGate) common(ctx context.Context) (uint32, []string, error) {
 		case err != nil:
 			version = 0
 			behind = append(behind, fmt.Sprintf("node %s at %s does not answer", s.ID, s.Addr))
+		case max(version, g.state.View().CommandVersion()) < raftfsm.OldestVersion: // a log that is raised has halted it
+			return 0, nil, &oldMemberError{s.Addr}
 		case version < g.newest:
 			behind = append(behind, fmt.Sprintf("node %s at %s runs a tarn of command version %d", s.ID, s.Addr, version))
 		}

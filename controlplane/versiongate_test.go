@@ -11,11 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/consensus"
-	"tarn/internal/extraspec"
+	"tarn/controlplane/gate"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -74,11 +75,8 @@ func (g *gated) propose(_ context.Context, cmd *raftv1.Command) error {
 	return g.fsm.Halted()
 }
 
-// newest needs the newest version.
-func newest() *raftv1.Command {
-	anonymous := &tarnv1.ShareType{ExtraSpecs: map[string]string{extraspec.AnonUIDKey: "1000"}}
-	return &raftv1.Command{Verb: &raftv1.Command_PutShareType{PutShareType: &raftv1.PutShareType{ShareType: anonymous}}}
-}
+// newest needs the newest version, as every command does whose verb is unknown.
+func newest() *raftv1.Command { return &raftv1.Command{} }
 
 // TestNewCommandsWaitForTheLastMember plays an upgrade by one version, node by node.
 func TestNewCommandsWaitForTheLastMember(t *testing.T) {
@@ -95,7 +93,7 @@ func TestNewCommandsWaitForTheLastMember(t *testing.T) {
 			t.Fatalf("with two members behind: %v", err)
 		}
 		if err := g.pass(ctx, &raftv1.Command{Verb: &raftv1.Command_PutQuota{}}); err != nil {
-			t.Fatalf("a command of version 1: %v", err)
+			t.Fatalf("a command of the last release: %v", err)
 		}
 		if len(g.Behind()) != 2 {
 			t.Errorf("behind: %v", g.Behind())
@@ -156,12 +154,11 @@ func TestANewClusterIsNotRefused(t *testing.T) {
 func TestVersionStaysWhileAServerIsAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGated(nil)
-		before := g.fsm.View().CommandVersion()
 		g.absent.Store(&tarnv1.OtherNode{Name: "s1"})
 		done := make(chan error, 1)
 		go func() { done <- g.run(t.Context(), g.propose) }()
 		err := g.pass(t.Context(), newest())
-		if err == nil || !strings.Contains(err.Error(), "node s1") || g.fsm.View().CommandVersion() != before {
+		if err == nil || !strings.Contains(err.Error(), "node s1") || g.fsm.View().CommandVersion() != raftfsm.OldestVersion {
 			t.Errorf("the cluster is at %d: %v", g.fsm.View().CommandVersion(), err)
 		}
 		g.absent.Store(nil)
@@ -186,4 +183,55 @@ func TestVoteNeedsTheClustersVersion(t *testing.T) {
 	if err := g.mayVote(t.Context(), consensus.Server{Addr: "away"}); err == nil || errors.Is(err, consensus.ErrTooOld) {
 		t.Errorf("an unknown version: %v", err)
 	}
+}
+
+func TestStoredLogIsRaised(t *testing.T) {
+	const stored, oldest, current = raftfsm.Version13, raftfsm.OldestVersion, raftfsm.CommandVersion
+	for name, c := range map[string]struct {
+		members map[string]uint32
+		awaited *tarnv1.OtherNode
+		want    uint32
+	}{
+		"all are upgraded":            {map[string]uint32{"b": current}, nil, current},
+		"beside the last release":     {map[string]uint32{"b": oldest}, nil, oldest},
+		"without a silent member":     {map[string]uint32{"b": current, "c": 0}, nil, oldest},
+		"without the awaited server":  {nil, &tarnv1.OtherNode{Id: "b"}, oldest},
+		"though that one is old":      {map[string]uint32{"b": stored}, &tarnv1.OtherNode{Id: "b"}, oldest},
+		"not beside an old member":    {map[string]uint32{"b": current, "c": stored}, nil, stored},
+		"nor while another is absent": {map[string]uint32{"c": stored}, &tarnv1.OtherNode{Id: "b"}, stored},
+	} {
+		g := newGated(c.members)
+		g.absent.Store(c.awaited)
+		raise := &raftv1.Command_SetCommandVersion{SetCommandVersion: &raftv1.SetCommandVersion{Version: stored}}
+		if err := g.propose(t.Context(), &raftv1.Command{Verb: raise}); err != nil {
+			t.Fatal(err)
+		}
+		err := g.open(t.Context(), g.propose)
+		_, refused := errors.AsType[*oldMemberError](err)
+		if got := g.fsm.View().CommandVersion(); got != c.want || refused != (c.want == stored) {
+			t.Errorf("%s: version %d, want %d; %v", name, got, c.want, err)
+		}
+	}
+}
+
+// An old node that returns halts again and again, and may answer in between.
+func TestOldNodeDoesNotStopARaisedLog(t *testing.T) {
+	g := newGated(map[string]uint32{"old": 0})
+	if err := g.open(t.Context(), g.propose); err != nil {
+		t.Fatal(err)
+	}
+	g.upgrade("old", raftfsm.Version13)
+	if err := g.round(t.Context(), g.propose); err != nil || len(g.Behind()) != 1 {
+		t.Errorf("%v, behind: %v", err, g.Behind())
+	}
+}
+
+// A refusal of its registration would end an agent's standing rights.
+func TestCommandBeforeTheRaiseMayBeRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		err := newGated(nil).pass(t.Context(), &raftv1.Command{Verb: &raftv1.Command_RegisterHost{}})
+		if code := gate.ToConnect(err, "").Code(); code != connect.CodeUnavailable {
+			t.Errorf("%v: %v", code, err)
+		}
+	})
 }

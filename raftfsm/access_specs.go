@@ -10,11 +10,6 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// usesAccessSpecs reports whether a command sets an extra spec of Version14.
-func usesAccessSpecs(cmd *raftv1.Command) bool {
-	return setsSpec(cmd, extraspec.AnonUIDKey) || setsSpec(cmd, extraspec.AnonGIDKey) || setsSpec(cmd, extraspec.InheritRulesKey)
-}
-
 // MapsAnonymous reports whether a host obeys tarn:anonuid and tarn:anongid. An off-site host has no clients.
 func MapsAnonymous(h *tarnv1.Host) bool {
 	return h.GetOffsite() || h.GetCapabilities()[extraspec.AnonUIDKey] == "true"

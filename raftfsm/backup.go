@@ -3,7 +3,6 @@ package raftfsm
 import (
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -26,12 +25,6 @@ func (s *state) HasSource(share *tarnv1.Share) bool {
 
 // KeepsBackups reports whether a host's agent knows backups. An older one would fence a source, and mount a copy.
 func KeepsBackups(h *tarnv1.Host) bool { return h.GetCapabilities()[extraspec.BackupKey] == "true" }
-
-// usesBackup reports whether a command sets tarn:backup, which older nodes reject as unknown.
-func usesBackup(cmd *raftv1.Command) bool {
-	return cmd.GetCreateShare().GetShare().GetExtraSpecs()[extraspec.BackupKey]+cmd.GetSetShareSpecs().GetPromise().GetExtraSpecs()[extraspec.BackupKey]+
-		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.BackupKey] != ""
-}
 
 // checkBackupHost refuses a replica of a backup on a host that cannot keep one.
 func checkBackupHost(s *tarnv1.Share, h *tarnv1.Host) *Error {

@@ -21,9 +21,7 @@ func TestABackupOfAPoolNeverMoves(t *testing.T) {
 		n.do(&raftv1.RegisterHost{Host: h})
 	}
 	kind := &raftv1.PutShareType{ShareType: &tarnv1.ShareType{Id: "t-b", Name: "b", ExtraSpecs: map[string]string{extraspec.ReplicationTypeKey: "dr", extraspec.BackupKey: "on"}}}
-	if n.do(kind); VersionOf(wrap(t, kind)) != Version10 {
-		t.Error("an older node would get a type that it cannot read")
-	}
+	n.do(kind)
 	pool := func(kind string) *raftv1.CreateShare {
 		c := managed("pool", kind, 1)
 		c.Share.InPlace, c.Share.Tree, c.Replica.ManagedFrom = true, &tarnv1.Tree{}, "tank"

@@ -114,9 +114,4 @@ func TestForceWaitsForItsVersion(t *testing.T) {
 	n.do(&raftv1.SetCommandVersion{Version: Version6})
 	n.replicated("s", "readable")
 	n.refused(InvalidArgument, "catch_up", forceOf("s-r2", "op", time.Hour))
-	for _, c := range []*raftv1.PromoteReplica{forceOf("s-r2", "op", 0), lastResort("op")} {
-		if got := VersionOf(wrap(t, c)); got != Version7 {
-			t.Errorf("%v needs version %d", c, got)
-		}
-	}
 }

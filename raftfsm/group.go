@@ -7,7 +7,6 @@ import (
 
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -76,10 +75,6 @@ func InPromotion(s *tarnv1.Share, op string) bool {
 }
 
 func promoting(s *tarnv1.Share) bool { return isFencing(s) || preparedPromotion(s) != nil }
-
-func usesGroup(cmd *raftv1.Command) bool {
-	return cmd.GetCreateShare().GetShare().GetTree() != nil || len(cmd.GetActivate().GetMembers()) > 0
-}
 
 // checkTree refuses a new replica of a group's share whose tree would overlap another group's.
 func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *Error {

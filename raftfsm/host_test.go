@@ -69,9 +69,6 @@ func TestPoolsHaveZonesOfTheirOwn(t *testing.T) {
 	n := world(t)
 	zoned := host(4)
 	zoned.Pools[0].AvailabilityZone = "attic"
-	if got := VersionOf(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: zoned}}}); got != Version7 {
-		t.Errorf("a host whose pool has a zone needs version %d", got)
-	}
 	n.do(&raftv1.SetCommandVersion{Version: Version7})
 	n.do(&raftv1.RegisterHost{Host: zoned})
 	s := newShare("s", "dr")

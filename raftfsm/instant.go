@@ -7,7 +7,6 @@ import (
 
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -19,12 +18,6 @@ func OneInstant(s *tarnv1.Share) bool {
 // KeepsInstants reports whether a host can have a replica of such a group. An off-site copy never takes over.
 func KeepsInstants(h *tarnv1.Host) bool {
 	return h.GetOffsite() || h.GetCapabilities()[extraspec.OneInstantKey] == "true"
-}
-
-// setsSpec reports whether a command gives a share or a share type an extra spec.
-func setsSpec(cmd *raftv1.Command, key string) bool {
-	return cmd.GetCreateShare().GetShare().GetExtraSpecs()[key] != "" || cmd.GetSetShareSpecs().GetPromise().GetExtraSpecs()[key] != "" ||
-		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[key] != ""
 }
 
 // checkInstantChange refuses a change of tarn:one_instant that the share's hosts could not follow.

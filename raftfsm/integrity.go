@@ -11,15 +11,6 @@ import (
 // The state keeps the results of scrubs and the ends of hosts' certificates. Both change seldom, and are needed while the
 // disk or the host is away.
 
-// usesUpkeep reports whether a command has those, mends a replica, or recovers one state alone. It then needs Version11.
-func usesUpkeep(cmd *raftv1.Command) bool {
-	return len(cmd.GetResyncReplica().GetDamagedGuids()) > 0 || slices.ContainsFunc(cmd.GetTransitions().GetHosts(), func(t *raftv1.HostTransition) bool {
-		return t.GetCertificateEndsAt() != nil || len(t.GetIntegrity()) > 0
-	}) || slices.ContainsFunc(cmd.GetBeginRecovery().GetFound(), func(f *raftv1.FoundCopy) bool {
-		return f.GetSource().GetOffsite().GetLentWithoutHistory()
-	})
-}
-
 // PoolIntegrity returns the entry of a host for the pool with a GUID, or else for the last one with a name. It may be nil.
 func PoolIntegrity(h *tarnv1.Host, pool, guid string) *tarnv1.PoolIntegrity {
 	for _, i := range slices.Backward(h.GetIntegrity()) {

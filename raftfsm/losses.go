@@ -84,12 +84,6 @@ func (tx *txn) stateLoss(t *raftv1.ShareTransition) bool {
 	return true
 }
 
-// usesCleanStop reports whether a command needs Version14 for an unchecked loss.
-func usesCleanStop(cmd *raftv1.Command) bool {
-	return cmd.GetCommitProof().GetLoss().GetAfterCleanStop() ||
-		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetStateLossEpoch() != 0 })
-}
-
 func (tx *txn) acknowledgeLoss(c *raftv1.AcknowledgeLoss) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetShareId())
 	switch {

@@ -131,15 +131,6 @@ func (tx *txn) checkKeptNames(field string, s *tarnv1.Share, old, next string) *
 	return nil
 }
 
-// usesPoliciesOf14 reports whether a command has a rule keep:PREFIX, or returns a member to its group's policy.
-func usesPoliciesOf14(cmd *raftv1.Command) bool {
-	policies := policiesOf(cmd)
-	for _, f := range cmd.GetBeginRecovery().GetFound() {
-		policies = append(policies, f.GetKeep(), f.GetSource().GetKeep(), extraspec.KeepText(f.GetShare(), nil))
-	}
-	return cmd.GetSetReplicaKeep().GetFollowGroup() || slices.ContainsFunc(policies, extraspec.KeepsNames)
-}
-
 // inheritFormerKeeps gives the first replica of a new member the grace of its group's former policies. Its dataset may
 // have been a member before, and have their history.
 func (tx *txn) inheritFormerKeeps(replicaID string, ofGroup *tarnv1.Replica) {

@@ -26,17 +26,6 @@ func IsLocalCopy(r *tarnv1.Replica) bool { return r.GetOffsite().GetLocal() }
 // IsOffsite reports whether a replica is on an off-site host. r may be nil.
 func IsOffsite(r *tarnv1.Replica) bool { return MayBeAway(r) && !IsLocalCopy(r) }
 
-func usesOffsite(cmd *raftv1.Command) bool {
-	return cmd.GetRegisterHost().GetHost().GetOffsite() || MayBeAway(cmd.GetCreateReplica().GetReplica()) ||
-		cmd.GetPutJoinToken().GetToken().GetRole() == "offsite"
-}
-
-func usesCopiesOf10(cmd *raftv1.Command) bool {
-	return cmd.GetBeginRecovery().GetWholeHistory() || cmd.GetCreateShare().GetShare().GetWantedCopy() != nil ||
-		slices.ContainsFunc(cmd.GetChangeGroup().GetCopies(), func(c *raftv1.MemberCopy) bool { return c.GetReplicaId() != "" }) ||
-		slices.ContainsFunc(cmd.GetTransitions().GetReplicas(), func(t *raftv1.ReplicaTransition) bool { return len(t.GetRemovedSnapshotIds()) > 0 })
-}
-
 // checkOffsite refuses a new replica that has settings which do not fit the kind of its host.
 func checkOffsite(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 	switch {

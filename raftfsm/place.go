@@ -14,17 +14,6 @@ const InPlaceCapability = "in_place"
 // KeepsInPlace reports whether a host's agent can keep replicas in place.
 func KeepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()[InPlaceCapability] == "true" }
 
-// usesPlace reports whether a command names the dataset of a replica in place.
-func usesPlace(cmd *raftv1.Command) bool {
-	for _, t := range cmd.GetTransitions().GetReplicas() {
-		if t.GetDataset() != "" {
-			return true
-		}
-	}
-	return cmd.GetCreateShare().GetShare().GetInPlace() || cmd.GetCreateReplica().GetReplica().GetDataset() != "" ||
-		cmd.GetPurgeUnknownReplica().GetOrder().GetDataset() != ""
-}
-
 // DatasetOf returns Replica.dataset for a new replica of a share on host h. A copy has the owner's name below
 // its own pool, unless it is named or exists. That of a whole pool is POOL/HOST/POOL.
 // An agent that is not upgraded yet keeps it below its base.

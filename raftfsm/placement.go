@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -16,16 +15,6 @@ import (
 
 // IsExtra reports whether a replica is a spare, or the new copy of a move that is not complete.
 func IsExtra(r *tarnv1.Replica) bool { return r.GetSpareFor() != "" || r.GetMovesFrom() != "" }
-
-// usesPlacement reports whether a command needs Version11.
-func usesPlacement(cmd *raftv1.Command) bool {
-	r := cmd.GetCreateReplica().GetReplica()
-	return IsExtra(r) || r.GetWantedZones() != 0 || r.GetDisplacedInEpoch() != 0 ||
-		cmd.GetCreateShare().GetShare().GetExtraSpecs()[extraspec.RepairAfterKey] != "" ||
-		cmd.GetSetShareSpecs().GetPromise().GetExtraSpecs()[extraspec.RepairAfterKey] != "" ||
-		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.RepairAfterKey] != "" ||
-		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetVoidLossEpoch() != 0 })
-}
 
 // charged returns the number of a share's replicas that count for its quota.
 func (s *state) charged(shareID string) (n int64) {

@@ -96,7 +96,7 @@ func TestPreparingWaitsForItsVersion(t *testing.T) {
 	n.do(&raftv1.SetCommandVersion{Version: baseVersion})
 	n.replicated("s", "readable")
 	n.do(prepareOf("s-r2", "op"))
-	if !isFencing(n.getShare("s")) || VersionOf(wrap(t, prepareOf("s-r2", "op"))) != Version6 {
+	if !isFencing(n.getShare("s")) {
 		t.Errorf("%v", n.getShare("s").GetFencing())
 	}
 	if !bytes.Equal(dump(t, restored(t, dump(t, n.f.View())).View()), dump(t, n.f.View())) {
@@ -122,7 +122,7 @@ func TestTimeOfAPlannedPromotion(t *testing.T) {
 
 	n.do(given(prepareOf("s-r2", "op"), time.Minute))
 	p := preparedPromotion(n.getShare("s"))
-	if got := p.GetUntil().AsTime().Sub(p.GetSince().AsTime()); got != time.Minute || VersionOf(wrap(t, given(prepareOf("s-r2", "op"), 1))) != Version6 {
+	if got := p.GetUntil().AsTime().Sub(p.GetSince().AsTime()); got != time.Minute {
 		t.Errorf("prepared for %s", got)
 	}
 	n.do(given(began(prepareOf("s-r2", "op")), 30*time.Second))

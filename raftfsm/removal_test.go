@@ -92,11 +92,6 @@ func TestPurgeOfUnknownReplicas(t *testing.T) {
 	if got := fmt.Sprint(removalsOf(n.f.View())); got != "[h1 x]" {
 		t.Errorf("orders %s", got)
 	}
-	for _, verb := range []any{purgeOf("h1", "x"), &raftv1.Transitions{Removals: []*raftv1.RemovalTransition{{}}}} {
-		if got := VersionOf(wrap(t, verb)); got != Version7 {
-			t.Errorf("%T needs version %d", verb, got)
-		}
-	}
 }
 
 // TestPurgeWaitsForTheDecision: what a share waits for a decision about is destroyed

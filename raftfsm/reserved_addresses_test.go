@@ -71,11 +71,7 @@ func TestHostWithAnAddressIsRemovedByAttestation(t *testing.T) {
 	n.addOther("")
 	n.do(&raftv1.DeleteShare{Id: "old", Force: true})
 	n.refused(FailedPrecondition, "id", &raftv1.RemoveHost{Id: "h1"})
-	attested := &raftv1.RemoveHost{Id: "h1", Attested: true}
-	if got := VersionOf(wrap(t, attested)); got != Version13 {
-		t.Errorf("an attestation needs version %d", got)
-	}
-	n.do(attested)
+	n.do(&raftv1.RemoveHost{Id: "h1", Attested: true})
 	n.do(n.movedTo("new", "10.0.0.5"))
 }
 

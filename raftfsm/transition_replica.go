@@ -117,11 +117,6 @@ func (tx *txn) becomeAvailable(s *tarnv1.Share, next *tarnv1.Replica) {
 	}
 }
 
-// usesUnencrypted reports whether a command needs Version14 for Replica.unencrypted.
-func usesUnencrypted(cmd *raftv1.Command) bool {
-	return slices.ContainsFunc(cmd.GetTransitions().GetReplicas(), func(t *raftv1.ReplicaTransition) bool { return t.Unencrypted != nil })
-}
-
 func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	if t.AppliedAccessRevision != nil {
 		next.AppliedAccessRevision = t.GetAppliedAccessRevision()

@@ -4,9 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"testing"
-	"time"
-
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -107,18 +104,5 @@ func TestUnknownReplicasAreBounded(t *testing.T) {
 	n := restoredWith(t, many...)
 	if got := len(n.getShare("s").GetFencing().GetUnknownReplicas()); got != MaxUnknown {
 		t.Errorf("%d are kept", got)
-	}
-}
-
-func TestUnknownReplicasWaitForTheirVersion(t *testing.T) {
-	with := found("s", &raftv1.FoundEpochs{ExpectedEpoch: 1, Unknown: []*tarnv1.UnknownReplica{strange("x", 2)}})
-	for verb, want := range map[any]uint32{
-		with: Version6, found("s", &raftv1.FoundEpochs{ExpectedEpoch: 1}): Version6,
-		&raftv1.DismissUnknownReplica{}:                                       Version6,
-		&raftv1.PromoteReplica{OpId: "op", Wait: durationpb.New(time.Minute)}: Version6,
-	} {
-		if got := VersionOf(wrap(t, verb)); got != want {
-			t.Errorf("%T needs version %d, want %d", verb, got, want)
-		}
 	}
 }

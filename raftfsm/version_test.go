@@ -3,7 +3,6 @@ package raftfsm
 import (
 	"bytes"
 	"errors"
-	"slices"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -13,133 +12,25 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// versionOne are the verbs that nodes of command version 1 know.
-var versionOne = []string{
-	"put_share_type", "delete_share_type", "create_share", "update_share", "delete_share", "resize_share", "reset_share_status",
-	"create_replica", "update_replica_metadata", "delete_replica", "promote_replica", "cancel_promotion", "resync_replica",
-	"reset_replica_status", "reset_replica_state", "create_snapshot", "update_snapshot", "delete_snapshot", "reset_snapshot_status",
-	"allow_access", "update_access", "deny_access", "put_quota", "reset_quota", "delete_message", "register_host",
-	"set_host_admin_state", "remove_host", "put_join_token", "use_join_token", "transitions", "commit_demotion", "commit_seal",
-	"commit_proof", "activate", "check_hash", "init_cluster",
-}
+// releasedVerbs is the number of verbs that the last release knows.
+const releasedVerbs = 75
 
-// versionSix are those that the first release knew besides.
-var versionSix = []string{
-	"unmanage_replica", "unmanage_share", "unmanage_snapshot", "purge_divergent_copy", "put_user", "revoke_user",
-	"dismiss_unknown_replica", "set_lease_wait",
-}
-
-// versionSeven are those that the second release knew besides.
-var versionSeven = []string{
-	"set_share_specs", "soft_delete_share", "restore_share", "revert_share", "begin_promotion", "acknowledge_loss",
-	"purge_unknown_replica", "revoke_join_token", "create_lock", "update_lock", "delete_lock", "put_address_pool",
-	"delete_address_pool", "put_share_network", "delete_share_network",
-}
-
-// versionEight are those that the third release knew besides.
-var versionEight = []string{"set_replica_keep", "change_group", "add_receiver", "delete_receiver", "put_outbox"}
-
-// TestEveryVerbHasItsVersion: whoever adds a verb gets the newest version for it, and
-// whoever raises the version writes down here what the one before knew.
-func TestEveryVerbHasItsVersion(t *testing.T) {
-	cmd := &raftv1.Command{}
-	verbs := cmd.ProtoReflect().Descriptor().Oneofs().ByName("verb").Fields()
-	for i := range verbs.Len() {
-		fd := verbs.Get(i)
-		if fd.Name() == "set_command_version" {
-			continue
-		}
+// A node of the last release halts at a verb that it does not know.
+func TestOnlyReleasedVerbsPassInTheOldestVersion(t *testing.T) {
+	fields := new(raftv1.Command).ProtoReflect().Descriptor().Oneofs().ByName("verb").Fields()
+	passing := 0
+	for i := range fields.Len() {
 		c := &raftv1.Command{}
-		c.ProtoReflect().Set(fd, c.ProtoReflect().NewField(fd))
-		want := uint32(CommandVersion)
-		if slices.Contains(versionOne, string(fd.Name())) {
-			want = 1
-		}
-		if slices.Contains(versionSix, string(fd.Name())) {
-			want = Version6
-		}
-		if slices.Contains(versionSeven, string(fd.Name())) {
-			want = Version7
-		}
-		if slices.Contains(versionEight, string(fd.Name())) {
-			want = Version8
-		}
-		if slices.Contains([]string{"end_host_shares", "set_replica_offsite", "begin_recovery", "end_recovery"}, string(fd.Name())) {
-			want = Version9
-		}
-		if fd.Name() == "set_host_evacuated" {
-			want = Version11
-		}
-		if slices.Contains([]string{"check_removal", "pin_snapshots", "queue_promotions"}, string(fd.Name())) {
-			want = Version12
-		}
-		if got := VersionOf(c); got != want {
-			t.Errorf("%s needs version %d, want %d", fd.Name(), got, want)
+		c.ProtoReflect().Set(fields.Get(i), c.ProtoReflect().NewField(fields.Get(i)))
+		switch needs := VersionOf(c); {
+		case needs < OldestVersion && c.GetSetCommandVersion() == nil:
+			t.Errorf("%s would be proposed at version %d", fields.Get(i).Name(), needs)
+		case needs <= OldestVersion:
+			passing++
 		}
 	}
-	for name, verb := range map[string]any{
-		"purges":           &raftv1.Transitions{Purges: []*raftv1.PurgeTransition{{}}},
-		"managed share":    &raftv1.CreateShare{Replica: &tarnv1.Replica{ManagedFrom: "tank/old"}},
-		"managed snapshot": &raftv1.CreateSnapshot{Snapshot: &tarnv1.Snapshot{ManagedFrom: "daily"}},
-		"raising":          &raftv1.SetCommandVersion{Version: Version6},
-	} {
-		if got := VersionOf(wrap(t, verb)); got != Version6 {
-			t.Errorf("%s: version %d, want 6", name, got)
-		}
-	}
-	for name, verb := range map[string]any{
-		"clone of a state":    &raftv1.CreateShare{Share: &tarnv1.Share{Origin: &tarnv1.ShareOrigin{}}},
-		"own policy":          &raftv1.CreateReplica{Replica: &tarnv1.Replica{Keep: "none"}},
-		"no history":          &raftv1.CreateReplica{Replica: &tarnv1.Replica{NoHistory: true}},
-		"snapshot of a state": &raftv1.CreateSnapshot{Snapshot: &tarnv1.Snapshot{FromHistory: true, ManagedFrom: "daily"}},
-		"revert to a state":   &raftv1.RevertShare{Guid: 1},
-	} {
-		if got := VersionOf(wrap(t, verb)); got != Version8 {
-			t.Errorf("%s: version %d, want 8", name, got)
-		}
-	}
-	for name, verb := range map[string]any{
-		"off-site host":       &raftv1.RegisterHost{Host: &tarnv1.Host{Offsite: true}},
-		"off-site replica":    &raftv1.CreateReplica{Replica: &tarnv1.Replica{Offsite: &tarnv1.Offsite{}, Keep: "none"}},
-		"off-site invitation": &raftv1.PutJoinToken{Token: &raftv1.JoinToken{Role: "offsite"}},
-		"address of a group":  &raftv1.CreateShare{Share: &tarnv1.Share{Tree: &tarnv1.Tree{}, ExtraSpecs: map[string]string{"tarn:address_pool": "front"}}},
-	} {
-		if got := VersionOf(wrap(t, verb)); got != Version9 {
-			t.Errorf("%s: version %d, want 9", name, got)
-		}
-	}
-	weeks := map[string]string{"tarn:keep": "4w:1d"}
-	for name, verb := range map[string]any{
-		"weeks of a share":    &raftv1.CreateShare{Share: &tarnv1.Share{ExtraSpecs: weeks}},
-		"weeks from now on":   &raftv1.SetShareSpecs{Promise: &tarnv1.Share{ExtraSpecs: weeks}},
-		"weeks of a type":     &raftv1.PutShareType{ShareType: &tarnv1.ShareType{ExtraSpecs: weeks}},
-		"months of a replica": &raftv1.CreateReplica{Replica: &tarnv1.Replica{Keep: "6mo:1d"}},
-		"a whole history":     &raftv1.BeginRecovery{WholeHistory: true},
-		"an orphan's id":      &raftv1.ChangeGroup{Copies: []*raftv1.MemberCopy{{ReplicaId: "r"}}},
-		"a removed snapshot":  &raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{RemovedSnapshotIds: []string{"s"}}}},
-		"30 days after 7":     &raftv1.SetReplicaKeep{Keep: "28d:7d,360d:30d"},
-	} {
-		if got := VersionOf(wrap(t, verb)); got != Version10 {
-			t.Errorf("%s: version %d, want 10", name, got)
-		}
-	}
-}
-
-func TestPlacementNeedsVersion11(t *testing.T) {
-	repair := map[string]string{"tarn:repair_after": "never"}
-	for name, verb := range map[string]any{
-		"spare":             &raftv1.CreateReplica{Replica: &tarnv1.Replica{SpareFor: "r"}},
-		"move":              &raftv1.CreateReplica{Replica: &tarnv1.Replica{MovesFrom: "r"}},
-		"shared zone":       &raftv1.CreateReplica{Replica: &tarnv1.Replica{WantedZones: 2}},
-		"heir of a home":    &raftv1.CreateReplica{Replica: &tarnv1.Replica{DisplacedInEpoch: 1}},
-		"repair of a share": &raftv1.CreateShare{Share: &tarnv1.Share{ExtraSpecs: repair}},
-		"repair from now":   &raftv1.SetShareSpecs{Promise: &tarnv1.Share{ExtraSpecs: repair}},
-		"repair of a type":  &raftv1.PutShareType{ShareType: &tarnv1.ShareType{ExtraSpecs: repair}},
-		"no loss":           &raftv1.Transitions{Shares: []*raftv1.ShareTransition{{VoidLossEpoch: 2}}},
-	} {
-		if got := VersionOf(wrap(t, verb)); got != Version11 {
-			t.Errorf("%s: version %d, want 11", name, got)
-		}
+	if passing != releasedVerbs {
+		t.Errorf("%d verbs pass at version %d, want %d: a new verb needs version %d", passing, OldestVersion, releasedVerbs, CommandVersion)
 	}
 }
 

@@ -60,6 +60,7 @@ var arrows = map[string][]string{
 	"internal/condition":    {"internal/display", "internal/extraspec", "proto/tarn/v1"},
 	"internal/reserved":     {"internal/display", "proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
+	"internal/release":      {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
 	// The four programs of a storage host. None imports another.
 	"agent/deadman": {

@@ -12,6 +12,7 @@ import (
 	"tarn/internal/config"
 	"tarn/internal/dial"
 	"tarn/internal/machine"
+	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -74,6 +75,8 @@ type Config struct {
 	// Version and Revision of the program, for the control plane and metrics.
 	Version  string `toml:"-"`
 	Revision string `toml:"-"`
+	// Release overrides the number of the release that the agent reports.
+	Release release.Number `toml:"-"`
 	// ControlPlane replaces the client made from Join.
 	ControlPlane ControlPlane `toml:"-"`
 	// Tell sends the notifications of an off-site host.

@@ -38,6 +38,9 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 	if err := s.proveLeadership(ctx); err != nil {
 		return nil, err
 	}
+	if err := s.refuseOldAgent(req.GetHost(), req.GetHost().GetSessionId()); err != nil {
+		return nil, err
+	}
 	if offsite := gate.From(ctx).Grant == gate.Offsite; offsite != req.GetHost().GetOffsite() || offsite && req.GetHost().GetAddress()+req.GetHost().GetGossipAddress() != "" {
 		return nil, gate.Denied("field host.offsite: an off-site host, and no other, has a certificate of role offsite; it has no address")
 	}
@@ -88,7 +91,7 @@ func agentSuppliedFields(h *tarnv1.Host) *tarnv1.Host {
 		Id: h.GetId(), Name: h.GetName(), AvailabilityZone: h.GetAvailabilityZone(), Address: h.GetAddress(),
 		Backend: h.GetBackend(), Version: h.GetVersion(), FenceClass: h.GetFenceClass(),
 		SessionId: h.GetSessionId(), Capabilities: h.GetCapabilities(), GossipAddress: h.GetGossipAddress(), Machine: h.GetMachine(),
-		HeldSettings: h.GetHeldSettings(), Offsite: h.GetOffsite(),
+		HeldSettings: h.GetHeldSettings(), Offsite: h.GetOffsite(), Release: h.GetRelease(),
 	}
 	for _, p := range h.GetPools() {
 		out.Pools = append(out.Pools, &tarnv1.Pool{
@@ -121,7 +124,12 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 		}
 		return &tarnv1.AssignmentsResponse{Revision: req.GetAfterRevision(), Unchanged: true, UnknownHost: !known}, nil
 	}
-	return assignment.Answer(s.State.View(), req), nil
+	v := s.State.View()
+	h, _ := v.Host(req.GetHostId())
+	if refusal := checkRelease(h); refusal != nil { // it might misread an order, and destroy data
+		return nil, refusal
+	}
+	return assignment.Answer(v, req), nil
 }
 
 func mayBeOld() error {
@@ -160,6 +168,9 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 		return s.noteAnotherLife(req.GetHostId())
 	}
 	v := s.State.View()
+	if err := s.refuseOldAgent(s.describedBy(v, req.GetHostId(), req.GetSessionId()), req.GetSessionId()); err != nil {
+		return nil, err
+	}
 	if err := checkSession(v, req.GetHostId(), req.GetSessionId()); err != nil {
 		result := "stale"
 		if e, ok := errors.AsType[*raftfsm.Error](err); ok && e.Code == raftfsm.NotFound {

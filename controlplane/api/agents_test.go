@@ -22,7 +22,6 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
-	"tarn/raftfsm"
 )
 
 // storage is a registered host and a client with its certificate.
@@ -494,11 +493,10 @@ func TestHostThatKeepsCrashingIsLetInLater(t *testing.T) {
 	}
 }
 
-// Later leaders have to know how long to wait for a lease before it is granted. Clusters
-// with older nodes never say so, and are served as ever.
+// Later leaders have to know how long to wait for a lease before it is granted.
 func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {
 	t.Parallel()
-	s := newServerAt(t, 1)
+	s := newServer(t)
 	op := s.Operator()
 	host, agent := s.storage("one", "az1")
 	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
@@ -518,14 +516,6 @@ func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {
 			echo = res.GetToken()
 		}
 		return err
-	}
-	if err := renew(time.Minute); err != nil {
-		t.Errorf("in a cluster with older nodes: %v", err)
-	}
-	if _, err := s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
-		SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.Version6},
-	}}); err != nil {
-		t.Fatal(err)
 	}
 	wait, last := reconcile.DefaultPolicy().LeaseWait, s.Leases.LastPossibleGrant(host)
 	wantCode(t, renew(2*time.Second), connect.CodeUnavailable)

@@ -30,6 +30,9 @@ type core struct {
 // read returns a view of the state. It is linearizable unless the caller asked for a stale read.
 func (c *core) read(ctx context.Context, how tarnv1.Consistency) (*raftfsm.View, error) {
 	if how == tarnv1.Consistency_CONSISTENCY_STALE {
+		if !c.Cluster.HasAppliedLog() {
+			return nil, consensus.ErrLogNotApplied
+		}
 		return c.State.View(), nil
 	}
 	if _, err := c.Log.ReadIndex(ctx); err != nil {

@@ -27,6 +27,10 @@ func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseReq
 		return nil, err
 	}
 	v := s.State.View()
+	if err := s.refuseOldAgent(s.describedBy(v, host, req.GetSessionId()), req.GetSessionId()); err != nil {
+		s.Count("lease", "refused", asked)
+		return s.revokeOnly(v, req, err)
+	}
 	out, err := s.beginRenewal(v, req)
 	if err != nil || out.GetAnotherLife() {
 		s.Count("lease", "refused", asked)

@@ -123,7 +123,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 // log.
 func (s *operators) checkCommandVersion(req *tarnv1.HelloRequest) error {
 	have := s.State.View().CommandVersion()
-	if knows := max(1, req.GetCommandVersion()); !req.GetStillMember() && knows < have {
+	if knows := req.GetCommandVersion(); !req.GetStillMember() && knows < have {
 		return gate.Refused(cause.NeedsUpgrade, "command_version", "the cluster is at command version %d, this node knows up to %d: install a newer tarn on it", have, knows)
 	}
 	return nil

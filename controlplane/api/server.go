@@ -45,6 +45,8 @@ type Cluster interface {
 	IsLeader() bool
 	// HearsLeader reports whether this node leads, or gets the heartbeats of a leader.
 	HearsLeader() bool
+	// HasAppliedLog reports whether this node has applied the log that it had when it started.
+	HasAppliedLog() bool
 	Servers() ([]consensus.Server, error)
 	Stats() consensus.Stats
 }

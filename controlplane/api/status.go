@@ -2,9 +2,11 @@ package api
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
+	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -16,6 +18,9 @@ import (
 func (s *operators) GetStatus(ctx context.Context, req *tarnv1.GetStatusRequest) (*tarnv1.ClusterStatus, error) {
 	asked := time.Now()
 	v, err := s.read(ctx, req.GetConsistency())
+	if errors.Is(err, consensus.ErrLogNotApplied) { // the status says why no node leads
+		v, err = s.State.View(), nil
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ import (
 // Runner identifies the process that answers at an address.
 type Runner struct {
 	ID string
-	// Instance is the Instance of its Node. It is empty before 0.9.
+	// Instance is the Instance of its Node.
 	Instance string
 }
 

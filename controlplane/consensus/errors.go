@@ -16,6 +16,8 @@ var (
 	// ErrBusy means that the proposal was not accepted in time; it is not and
 	// will not be committed.
 	ErrBusy = errors.New("log does not accept proposals in time")
+	// ErrLogNotApplied means that a node cannot answer from its own state yet; see Node.HasAppliedLog.
+	ErrLogNotApplied = errors.New("the log is not applied yet")
 	// ErrRemoved means that this server was removed from the cluster. It can only
 	// come back with an empty directory and a new id.
 	ErrRemoved = errors.New("server was removed from the cluster")

@@ -37,7 +37,7 @@ type JoinRequest struct {
 	Founders []Server
 	// StillMember asks only whether the server is a member, and changes nothing.
 	StillMember bool
-	// Former means that the server has been a member. A leader before 0.9 ignores it.
+	// Former means that the server has been a member.
 	Former bool
 }
 
@@ -154,9 +154,6 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 		}
 		n.found.learn(append(servers, n.self())...) // after a change of address, ask the known members
 		former := exists(filepath.Join(n.cfg.Dir, memberFile))
-		if former && n.cfg.Peers != nil && n.isToldRemoved(ctx, r) {
-			return n.markRemoved()
-		}
 		if err := n.joinRound(ctx, r, former); err != nil {
 			return err
 		}
@@ -298,16 +295,4 @@ func foundersText(founders []Server) string {
 		fmt.Fprintf(&b, "%s %s\n", s.ID, s.Addr)
 	}
 	return b.String()
-}
-
-// isToldRemoved asks the leader whether this server was removed, since one before 0.9 would let it join. No question leaves
-// before the first search for an original has ended. So it waits for that: otherwise the join could be the first request.
-func (n *Node) isToldRemoved(ctx context.Context, r *raft.Raft) bool {
-	const poll = 10 * time.Millisecond
-	for !n.own.searched.Load() {
-		if loop.Sleep(ctx, poll) != nil {
-			return false
-		}
-	}
-	return n.askLeader(ctx, r) == JoinRemoved
 }

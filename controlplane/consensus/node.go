@@ -34,7 +34,8 @@ type Node struct {
 	change sync.Mutex    // one membership change at a time
 	ended  chan struct{} // closed when Run returns
 
-	instance string
+	instance    string
+	storedIndex uint64 // the end of the log at the start; set before the field raft
 }
 
 // Open checks the configuration and the data directory and returns a node that
@@ -133,6 +134,7 @@ func (n *Node) start(store *storage) (*raft.Raft, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), n.trans.Close())
 	}
+	n.storedIndex = r.LastIndex()
 	n.raft.Store(r)
 	return r, nil
 }

@@ -156,6 +156,21 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	return index, n.fsm.wait(ctx, command)
 }
 
+// HasAppliedLog reports whether the state machine has the commands that were stored when this node started. A node
+// applies them only when a leader says that they are committed. Until then its state is empty, or that of a snapshot.
+func (n *Node) HasAppliedLog() bool {
+	r, err := n.running()
+	if err != nil {
+		return false
+	}
+	return n.hasApplied(n.storedIndex) || r.CommitIndex() > 0 && n.hasApplied(r.CommitIndex()) // a leader may cut the log's end
+}
+
+func (n *Node) hasApplied(index uint64) bool {
+	command, err := n.lastCommand(index)
+	return err == nil && command <= n.AppliedIndex()
+}
+
 // lastCommand returns the index of the last command at or before index. Other kinds of entries may
 // never reach the state machine, so waiting for them could block forever.
 func (n *Node) lastCommand(index uint64) (uint64, error) {

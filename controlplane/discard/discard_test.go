@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -110,8 +109,8 @@ type fork struct {
 	owner, copy *tarnv1.Replica
 }
 
-func newFork(t *testing.T, version uint32) *fork {
-	s := apitest.NewAt(t, version, func(h http.Handler) http.Handler { return h })
+func newFork(t *testing.T) *fork {
+	s := apitest.New(t)
 	share, secondary := s.AddPromotableShare(s.Operator())
 	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
 		Replicas: []*raftv1.ReplicaTransition{{Id: secondary.GetId(), HeadGuid: new(uint64(7))}},
@@ -182,25 +181,23 @@ func (f *fork) losses() []*tarnv1.Loss {
 }
 
 func TestWithdrawnRightsAreRepeatedOnce(t *testing.T) {
-	for _, version := range []uint32{raftfsm.Version13, raftfsm.Version14} {
-		f := newFork(t, version)
-		f.withdraw()
-		f.kept.do(f.allow("later", "10.0.0.4"), &raftv1.CreateLock{Lock: &tarnv1.Lock{
-			Id: "l", ShareId: f.share, AccessRuleId: "denied", Action: tarnv1.LockAction_LOCK_ACTION_DELETE,
-		}})
-		text := f.kept.record(f.discarded())
-		if f.checkWithdrawn(t); strings.Contains(text, "Not repeated: 10.") || f.kept.levelOf("later") != rw {
-			t.Errorf("the later rule gives %v, and the message is %s", f.kept.levelOf("later"), text)
-		}
-		f.kept.do(&raftv1.UpdateAccess{Id: "narrowed", AccessLevel: rw})
-		if f.kept.record(f.discarded()); f.kept.levelOf("narrowed") != rw {
-			t.Error("a later decision is undone")
-		}
+	f := newFork(t)
+	f.withdraw()
+	f.kept.do(f.allow("later", "10.0.0.4"), &raftv1.CreateLock{Lock: &tarnv1.Lock{
+		Id: "l", ShareId: f.share, AccessRuleId: "denied", Action: tarnv1.LockAction_LOCK_ACTION_DELETE,
+	}})
+	text := f.kept.record(f.discarded())
+	if f.checkWithdrawn(t); strings.Contains(text, "Not repeated: 10.") || f.kept.levelOf("later") != rw {
+		t.Errorf("the later rule gives %v, and the message is %s", f.kept.levelOf("later"), text)
+	}
+	f.kept.do(&raftv1.UpdateAccess{Id: "narrowed", AccessLevel: rw})
+	if f.kept.record(f.discarded()); f.kept.levelOf("narrowed") != rw {
+		t.Error("a later decision is undone")
 	}
 }
 
 func TestLeaderMayDieAtAnyStep(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.withdraw()
 	f.takeOver(f.lost)
 	unknown := errors.New("the outcome is unknown")
@@ -218,7 +215,7 @@ func TestLeaderMayDieAtAnyStep(t *testing.T) {
 }
 
 func TestDeletedShareKeepsItsClientsButNotTheDeniedOne(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.lost.do(&raftv1.DenyAccess{Id: "denied"}, &raftv1.DeleteReplica{Id: f.copy.GetId(), Force: true},
 		&raftv1.DeleteShare{Id: f.share, Force: true})
 	text := f.kept.record(f.discarded())
@@ -228,7 +225,7 @@ func TestDeletedShareKeepsItsClientsButNotTheDeniedOne(t *testing.T) {
 }
 
 func TestTakeoverOfAnOlderReleaseStillHasItsDenialsAndLoss(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.withdraw()
 	f.takeOver(f.lost)
 	text := f.kept.record(discard.Compare(nil, f.lost.View()))
@@ -239,7 +236,7 @@ func TestTakeoverOfAnOlderReleaseStillHasItsDenialsAndLoss(t *testing.T) {
 }
 
 func TestOtherDecisionsAreNamed(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.lost.do(f.allow("new", "10.0.0.9"), user("joe", "j1"), &raftv1.DeleteReplica{Id: f.copy.GetId(), Force: true},
 		&raftv1.CreateSnapshot{
 			Snapshot: &tarnv1.Snapshot{Id: "snap", ShareId: f.share, Name: "kept"}, InstanceIds: map[string]string{f.owner.GetId(): "i"},
@@ -255,14 +252,12 @@ func TestOtherDecisionsAreNamed(t *testing.T) {
 	}
 }
 
-func TestLossIsStatedWhenAllNodesCan(t *testing.T) {
-	f := newFork(t, raftfsm.Version13)
+func TestLossIsStatedUntilItIsAcknowledged(t *testing.T) {
+	f := newFork(t)
 	f.takeOver(f.lost)
-	if text := f.kept.record(f.discarded()); len(f.losses()) > 0 || !strings.Contains(text, "lacks the writes") {
-		t.Fatalf("the losses are %v, and the message is %s", f.losses(), text)
+	if text := f.kept.record(f.discarded()); !strings.Contains(text, "lacks the writes") {
+		t.Fatalf("the message is %s", text)
 	}
-	f.kept.do(&raftv1.SetCommandVersion{Version: raftfsm.Version14})
-	f.kept.record(f.discarded())
 	theirs, _ := f.lost.View().Share(f.share)
 	if l := f.losses(); len(l) != 1 || l[0].GetReplicaId() != f.copy.GetId() ||
 		!proto.Equal(l[0].GetReport().GetKeptCreatedAt(), theirs.GetFencing().GetLineage()[1].GetAt()) {
@@ -278,7 +273,7 @@ func TestLossIsStatedWhenAllNodesCan(t *testing.T) {
 }
 
 func TestOwnerThatOnlyTheSurvivorReplacedHasOneLoss(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.takeOver(f.kept)
 	if text := f.kept.record(f.discarded()); text != "" || len(f.losses()) != 1 || f.losses()[0].GetDiscarded() {
 		t.Errorf("the losses are %v, and the message is %s", f.losses(), text)
@@ -286,7 +281,7 @@ func TestOwnerThatOnlyTheSurvivorReplacedHasOneLoss(t *testing.T) {
 }
 
 func TestLongerPolicyHoldsUntilADayAfterTheAcknowledgement(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.lost.do(&raftv1.SetReplicaKeep{Id: f.copy.GetId(), Keep: "9y:1d"})
 	holdsFor := func() time.Duration {
 		all, _ := assignment.ForHost(f.kept.View(), f.copy.GetHostId())
@@ -306,7 +301,7 @@ func TestLongerPolicyHoldsUntilADayAfterTheAcknowledgement(t *testing.T) {
 }
 
 func TestRestoredShareIsNotDeletedForGood(t *testing.T) {
-	f := newFork(t, raftfsm.Version13)
+	f := newFork(t)
 	f.kept.do(&raftv1.DeleteReplica{Id: f.copy.GetId(), Force: true}, &raftv1.SoftDeleteShare{Id: f.share, Keep: durationpb.New(time.Hour)})
 	f.at, f.lost = f.kept.View(), branchOf(t, f.kept.View())
 	f.lost.do(&raftv1.RestoreShare{Id: f.share})
@@ -336,7 +331,7 @@ func TestStoreKeepsALogUntilItIsRecorded(t *testing.T) {
 }
 
 func TestRuleWhoseIDWasDeniedLongAgoStays(t *testing.T) {
-	f := newFork(t, raftfsm.Version14)
+	f := newFork(t)
 	f.kept.do(&raftv1.DenyAccess{Id: "stays"})
 	s, _ := f.kept.View().Share(f.share)
 	var applied []*raftv1.ReplicaTransition
@@ -351,7 +346,7 @@ func TestRuleWhoseIDWasDeniedLongAgoStays(t *testing.T) {
 }
 
 func TestNewReadOnlyRuleIsRepeatedWhereItLimits(t *testing.T) {
-	f := newFork(t, raftfsm.Version13)
+	f := newFork(t)
 	readOnly := func(id, client string) *raftv1.AllowAccess {
 		allow := f.allow(id, client)
 		allow.AccessRule.AccessLevel = ro

@@ -77,11 +77,11 @@ func (l Leader) repeat(ctx context.Context, r repetition) error {
 	return nil
 }
 
-// StateLosses moves the losses of recorded logs to their shares, if all nodes can apply that.
+// StateLosses moves the losses of recorded logs to their shares.
 func (l Leader) StateLosses(ctx context.Context) error {
 	v := l.View()
 	for m := range v.DiscardedLogs() {
-		if len(m.GetDiscarded().GetUnstatedLosses()) == 0 || v.CommandVersion() < raftfsm.Version14 {
+		if len(m.GetDiscarded().GetUnstatedLosses()) == 0 {
 			continue
 		}
 		verb := &raftv1.Command_StateDiscardedLosses{StateDiscardedLosses: &raftv1.StateDiscardedLosses{Id: m.GetId()}}

@@ -95,6 +95,8 @@ func fromCluster(err error, requestID string) *connect.Error {
 		return shortlyUnavailable(errors.New("outcome unknown, retry with the same id"))
 	case errors.Is(err, consensus.ErrNotRunning), errors.Is(err, consensus.ErrBusy):
 		return shortlyUnavailable(errors.New("node cannot take the request now, retry"))
+	case errors.Is(err, consensus.ErrLogNotApplied):
+		return shortlyUnavailable(errors.New("this node has started, and cannot apply its log before it hears a leader; `tarn status` says more"))
 	case errors.Is(err, consensus.ErrConflict):
 		return connect.NewError(connect.CodeFailedPrecondition, err)
 	case errors.Is(err, identity.ErrToken):

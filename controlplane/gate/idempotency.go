@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"net/http"
 	"sync/atomic"
 
 	"connectrpc.com/connect"
@@ -13,7 +12,6 @@ import (
 
 	"tarn/controlplane/client"
 	raftv1 "tarn/proto/tarn/raft/v1"
-	"tarn/raftfsm"
 )
 
 // A caller can send an idempotency key, a UUID of its choice, with a request. It may then repeat the
@@ -74,14 +72,5 @@ func (keying) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		}
 		h.Write(body)
 		return next(context.WithValue(ctx, requestKeyKey{}, &requestKey{key: id.String(), digest: h.Sum(nil)}), req)
-	}
-}
-
-// announceKeySupport sets the header that says that the cluster remembers idempotency keys. It goes on
-// every response, including errors. A client that has seen it may retry requests that would otherwise
-// be unsafe to repeat.
-func announceKeySupport(w http.ResponseWriter, v *raftfsm.View) {
-	if v.CommandVersion() >= raftfsm.Version6 {
-		w.Header().Set(keepsKeysHeader, "yes")
 	}
 }

@@ -40,10 +40,9 @@ func (i *identify) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// Make the client reconnect, so that it presents its renewed certificate.
 		w.Header().Set("Connection", "close")
 	}
-	v := i.state.View()
-	announceKeySupport(w, v)
+	w.Header().Set(keepsKeysHeader, "yes") // without it, a client of 0.9 repeats no update that names a revision
 	_, known := i.table[r.URL.Path]
-	who.anyNode = known && (err == nil || errors.Is(err, errUserToken) || errors.Is(err, errUnverified)) && i.relay.mayRelay(v, r, who)
+	who.anyNode = known && (err == nil || errors.Is(err, errUserToken) || errors.Is(err, errUnverified)) && i.relay.mayRelay(r, who)
 	if who.anyNode && behind != nil && behind.LeaderAddr != "" {
 		if err == nil { // otherwise the leader may still know the token
 			limitReading(w, who, known)

@@ -2,8 +2,6 @@ package gate
 
 import (
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -169,14 +167,4 @@ func FuzzRequest(f *testing.F) {
 			t.Errorf("%s: id %q passes", procedures[i], id.GetId())
 		}
 	})
-}
-
-// TestOldLeadersAreNotAsked: a leader that knows nothing of requests that are passed on would
-// take them for the node's own.
-func TestOldLeadersAreNotAsked(t *testing.T) {
-	v := raftfsm.New(raftfsm.Config{}).View()
-	r := httptest.NewRequest(http.MethodPost, "/", nil)
-	if new(relay).mayRelay(v, r, Caller{Grant: Operator}) {
-		t.Errorf("a request goes to a leader of a cluster at command version %d", v.CommandVersion())
-	}
 }

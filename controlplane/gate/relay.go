@@ -86,11 +86,10 @@ func (p *relayedCall) address(r *httputil.ProxyRequest) {
 }
 
 // mayRelay reports whether a request may be relayed. Only those of people are, because machines find
-// the leader themselves. It requires command version 7: an older leader would run the request with the
-// rights of the relaying node.
-func (p *relay) mayRelay(v *raftfsm.View, r *http.Request, who Caller) bool {
-	return p != nil && v.CommandVersion() >= raftfsm.Version7 && r.Header.Get(client.DirectHeader) == "" &&
-		(who.Grant&(Reader|Member|Operator) != 0 || r.Header.Get(authorizationHeader) != "")
+// the leader themselves.
+func (p *relay) mayRelay(r *http.Request, who Caller) bool {
+	ofPerson := who.Grant&(Reader|Member|Operator) != 0 || r.Header.Get(authorizationHeader) != ""
+	return p != nil && ofPerson && r.Header.Get(client.DirectHeader) == ""
 }
 
 func (p *relay) pass(w http.ResponseWriter, r *http.Request, leader string, fallback func()) {

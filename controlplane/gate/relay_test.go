@@ -16,11 +16,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/hashicorp/raft"
-	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/consensus"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/raftfsm"
 )
@@ -53,14 +50,7 @@ func (unreached) RoundTrip(r *http.Request) (*http.Response, error) {
 // TestUnreachedLeaderLeavesTheRequest: a follower that cannot pass a request on lets its own
 // services read it.
 func TestUnreachedLeaderLeavesTheRequest(t *testing.T) {
-	fsm := raftfsm.New(raftfsm.Config{})
-	command, err := proto.Marshal(&raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
-		SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.CommandVersion},
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	fsm.Apply(&raft.Log{Index: 1, Term: 1, Type: raft.LogCommand, Data: command})
+	fsm := raftfsm.New(raftfsm.Config{}) // as after a restart
 	g := New(Config{
 		State: fsm, Nodes: unreached{}, Logger: slog.New(slog.DiscardHandler),
 		Behind: func() *consensus.NotLeaderError { return &consensus.NotLeaderError{LeaderAddr: "192.0.2.1:7400"} },

@@ -23,6 +23,25 @@ const (
 // Refuse records that the registration of an agent was refused at now. id is the identity in its
 // certificate, said is how the agent describes itself.
 func (s *State) Refuse(id string, said *tarnv1.Host, reason string, now time.Time) {
+	s.refuse(id, said, &tarnv1.RefusedRegistration{Reason: reason}, now)
+}
+
+// RefuseOld is like Refuse, for an agent whose release is too old.
+func (s *State) RefuseOld(said *tarnv1.Host, reason string, now time.Time) {
+	s.refuse(said.GetId(), said, &tarnv1.RefusedRegistration{Reason: reason, TooOld: true}, now)
+}
+
+// RefusedOld returns the last argument of RefuseOld for a host, or nil. Treat it as immutable.
+func (s *State) RefusedOld(id string) *tarnv1.Host {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h := s.refused[id]; h.GetRefused().GetTooOld() {
+		return h
+	}
+	return nil
+}
+
+func (s *State) refuse(id string, said *tarnv1.Host, why *tarnv1.RefusedRegistration, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.refused, func(_ string, h *tarnv1.Host) bool { return now.Sub(h.GetRefused().GetAt().AsTime()) > refusalLife })
@@ -34,7 +53,8 @@ func (s *State) Refuse(id string, said *tarnv1.Host, reason string, now time.Tim
 		h = &tarnv1.Host{}
 	}
 	h.Id, h.State = id, tarnv1.HostState_HOST_STATE_UNSPECIFIED
-	h.Refused = &tarnv1.RefusedRegistration{At: timestamppb.New(now), Reason: reason, Address: said.GetAddress()}
+	why.At, why.Address = timestamppb.New(now), said.GetAddress()
+	h.Refused = why
 	s.refused[id] = h
 }
 

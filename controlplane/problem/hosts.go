@@ -227,6 +227,11 @@ func (t *tally) checkLeftovers() {
 		known, _ := t.View.Host(h.GetId())
 		about := aboutHost(h)
 		about.Name = cmp.Or(h.GetName(), known.GetName())
+		if h.GetRefused().GetTooOld() {
+			t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE, about: about, command: "tarn runbook upgrade"},
+				"the agent of host %s is refused, since %s.", about.GetName(), h.GetRefused().GetReason())
+			continue
+		}
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED, about: about, command: "tarn runbook TarnHostRefused"},
 			"the agent of host %s (%s) is refused: %s. See `tarn runbook TarnHostRefused`.", about.GetName(), h.GetId(), ended(h.GetRefused().GetReason()))
 	}

@@ -53,11 +53,11 @@ func TestManage(t *testing.T) {
 	}
 	c.must("snapshot", "unmanage", "monday", "--wait")
 	c.must("access", "allow", "home", "127.0.0.0/8")
-	out := c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--from-dataset", backup, "--dry-run")
+	out := c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--into", backup, "--dry-run")
 	if !strings.Contains(out, "goes on      at once") {
 		t.Errorf("would be\n%s", out)
 	}
-	c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--from-dataset", backup, "--wait")
+	c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--into", backup, "--wait")
 	active := c.replicaAt(c.shareID("home"), "az1", isWritable)
 	if active.GetManagedFrom() != home {
 		t.Errorf("active replica is %v", active)

@@ -22,9 +22,6 @@ import (
 	"tarn/zfs/dirzfs"
 )
 
-// lastVersion is the command version of the last release.
-const lastVersion = raftfsm.Version13
-
 // TestRollingUpgrade replaces the last release by this build, one node at a time. After each node the
 // copies still follow. Promotions work between an old and a new agent, and with both command lines.
 func TestRollingUpgrade(t *testing.T) {
@@ -69,8 +66,8 @@ func (c *cluster) commandVersion(ctx context.Context) uint32 {
 // keepsCommandVersion is called while a node of the last release runs, which a newer command would halt.
 func (c *cluster) keepsCommandVersion() {
 	c.t.Helper()
-	if version := c.commandVersion(c.t.Context()); version != lastVersion {
-		c.t.Errorf("the command version is %d, want %d", version, lastVersion)
+	if version := c.commandVersion(c.t.Context()); version != raftfsm.OldestVersion {
+		c.t.Errorf("the command version is %d, want %d", version, raftfsm.OldestVersion)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"tarn/agent/deadman"
 	"tarn/agent/deadman/wire"
 	inplace "tarn/agent/inplace"
+	"tarn/internal/release"
 	"tarn/zfs/memzfs"
 )
 
@@ -30,6 +31,7 @@ type host struct {
 	daemon
 	id      string
 	offsite bool
+	release release.Number // that its agent reports; 0 for the current one
 	// frozen is set while the directory frozenPart of the data directory takes no writes.
 	frozen     bool
 	frozenPart string
@@ -65,7 +67,7 @@ func (w *world) startAgent(m *machine) {
 	a, err := agent.NewOn(agent.Config{
 		Name: m.name, DataDir: h.disk, Listen: m.address(agentPort), Join: addressesOf(w.nodes), AvailabilityZone: "zone-" + m.name,
 		Pools: pools, Offsite: offsite, Lease: conf.LeaseConfig{Duration: w.cluster.leaseTime()}, Logger: w.logger(p), Version: "sim",
-		Machine: m.bootID(), Clock: clock, Dial: p.dial, ListUsers: engine.Users,
+		Release: h.release, Machine: m.bootID(), Clock: clock, Dial: p.dial, ListUsers: engine.Users,
 		Socket: p.listen(agentPort), AdminSocket: p.listen(agentAdminPort), ViewSocket: p.listen(viewPort),
 		ConnectDeadman: func() (wire.Process, net.Conn) { return w.startDeadman(m, p, clock) },
 	}, engine)

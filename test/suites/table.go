@@ -12,10 +12,11 @@ const (
 	packageOfGate = "TestPackageContents|TestFreshMachine"
 
 	// The tests of test/e2e that need root or the sources, those of the suites alerts and dashboards, and those that use other people's clients.
-	e2eOfRoot    = "TestLostZoneWithATree|TestFileIsClosedAfterTheFence|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|TestRollingUpgrade|TestUpgradeDropsSavedRights"
-	e2eOfAlerts  = "TestOneOutageIsOneNotification|TestSilencedHostHidesNoShare|TestWhyCopiesAreBehind"
-	e2eOfGrafana = "TestDashboardsInGrafana"
-	e2eOfClients = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
+	e2eOfRoot     = "TestLostZoneWithATree|TestFileIsClosedAfterTheFence|TestPromotionTimes|TestWritableShare|TestAPIPageInGo|" + e2eOfUpgrades
+	e2eOfUpgrades = "TestRollingUpgrade|TestUpgrade.*|TestNodeDoesNotStayBesideOldNodes|TestOldAgentIsRefusedAndServesOn"
+	e2eOfAlerts   = "TestOneOutageIsOneNotification|TestSilencedHostHidesNoShare|TestWhyCopiesAreBehind"
+	e2eOfGrafana  = "TestDashboardsInGrafana"
+	e2eOfClients  = "TestTempest|TestManilaOperators|TestManilaGuide|TestOpenStack.*|TestGophercloud"
 
 	// These packages compute on one goroutine, where the race detector costs ten times the time and finds nothing.
 	sequential = "./raftfsm ./controlplane/reconcile"

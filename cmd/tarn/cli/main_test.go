@@ -20,6 +20,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 	"tarn/internal/config"
+	"tarn/internal/release"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -198,7 +199,7 @@ func (s *server) register(name, id, zone string, types []tarnv1.ReplicationType)
 	session := uuid.NewString()
 	_, err = api.Agent.Register(ctx, &tarnv1.RegisterRequest{Host: &tarnv1.Host{
 		Id: id, Name: name, AvailabilityZone: zone, Address: testenv.ClosedPort(s.t), Backend: "dir", SessionId: session,
-		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
+		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, Release: uint32(release.Current),
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", Guid: "1", ReplicationDomain: "test", TotalCapacityGib: 100, FreeCapacityGib: 100,
 			ReplicationTypes: types, Capabilities: map[string]string{"tarn:encryption": "true"},

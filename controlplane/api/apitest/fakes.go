@@ -105,6 +105,9 @@ func (m members) IsLeader() bool { return !m.deposed.Load() }
 
 // HearsLeader implements api.Cluster.
 func (members) HearsLeader() bool { return true }
+
+// HasAppliedLog implements api.Cluster.
+func (members) HasAppliedLog() bool { return true }
 func (m members) Servers() ([]consensus.Server, error) {
 	return []consensus.Server{{ID: m.id, Addr: LeaderAddr, Voter: true}}, nil
 }

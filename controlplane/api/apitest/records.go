@@ -8,6 +8,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/internal/release"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -27,7 +28,7 @@ func (s *Server) AddHost(name, zone string) string {
 func HostRecord(id, name, zone string) *tarnv1.Host {
 	return &tarnv1.Host{
 		Id: id, Name: name, AvailabilityZone: zone, Address: "127.0.0.1:7500", Backend: "dir", SessionId: "first",
-		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
+		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, Release: uint32(release.Current),
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", ReplicationDomain: "test", TotalCapacityGib: 100_000, FreeCapacityGib: 100_000,
 			ReplicationTypes: []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_READABLE},

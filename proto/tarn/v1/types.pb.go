@@ -8631,7 +8631,9 @@ type RefusedRegistration struct {
 	At     *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The address that the agent gave in its request.
-	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	// The agent's release is too old for this cluster. Its reports and renewals are refused, too.
+	TooOld        bool `protobuf:"varint,4,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8685,6 +8687,13 @@ func (x *RefusedRegistration) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *RefusedRegistration) GetTooOld() bool {
+	if x != nil {
+		return x.TooOld
+	}
+	return false
 }
 
 // Host is a storage host: one agent.
@@ -8760,7 +8769,9 @@ type Host struct {
 	// FailBack was called. The leader clears evacuated once the host is up, and no share is leaving it.
 	EvacuationEnds bool `protobuf:"varint,480,opt,name=evacuation_ends,json=evacuationEnds,proto3" json:"evacuation_ends,omitempty"`
 	// Output only: set if the host sends no reports, although it accepts connections.
-	SignOfLife    *SignOfLife `protobuf:"bytes,520,opt,name=sign_of_life,json=signOfLife,proto3" json:"sign_of_life,omitempty"`
+	SignOfLife *SignOfLife `protobuf:"bytes,520,opt,name=sign_of_life,json=signOfLife,proto3" json:"sign_of_life,omitempty"`
+	// The release of the host's agent, as a number that rises with each release: 10 for 0.10. Unset before 0.10.
+	Release       uint32 `protobuf:"varint,800,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9059,6 +9070,13 @@ func (x *Host) GetSignOfLife() *SignOfLife {
 		return x.SignOfLife
 	}
 	return nil
+}
+
+func (x *Host) GetRelease() uint32 {
+	if x != nil {
+		return x.Release
+	}
+	return 0
 }
 
 // SignOfLife is evidence that a silent server is not off. Its absence proves nothing.
@@ -13828,11 +13846,12 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"K\n" +
 	"\tRuleError\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"s\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\x8c\x01\n" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x8d\x0e\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x17\n" +
+	"\atoo_old\x18\x04 \x01(\bR\x06tooOld\"\xa8\x0e\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -13879,7 +13898,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tintegrity\x18\xc3\x03 \x03(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12(\n" +
 	"\x0fevacuation_ends\x18\xe0\x03 \x01(\bR\x0eevacuationEnds\x126\n" +
 	"\fsign_of_life\x18\x88\x04 \x01(\v2\x13.tarn.v1.SignOfLifeR\n" +
-	"signOfLife\x1a?\n" +
+	"signOfLife\x12\x19\n" +
+	"\arelease\x18\xa0\x06 \x01(\rR\arelease\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\":\n" +
