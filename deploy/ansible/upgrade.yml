@@ -19,7 +19,6 @@
   tasks:
     - ansible.builtin.import_role: {name: tarn, tasks_from: upgrade}
 
-# The reboots come last, because a cluster with a node from before 0.6 cannot evacuate.
 - name: Reboot, if tarn_reboot is set
   hosts: *in_order
   become: true

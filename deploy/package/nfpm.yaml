@@ -32,6 +32,7 @@ overrides:
 rpm:
   buildhost: localhost
 scripts:
+  preinstall: deploy/package/preinst
   postinstall: deploy/package/postinst
   preremove: deploy/package/prerm
   postremove: deploy/package/postrm

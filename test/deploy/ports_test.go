@@ -25,7 +25,7 @@ func TestRPM(t *testing.T) {
 		run(t, "make", append([]string{"-C", tree, "rpm", "DIST=" + dir}, arguments...)...)
 		return v.copyIn([]string{strings.TrimSpace(run(t, "find", dir, "-name", "*.rpm"))})[0]
 	}
-	former, present := build("VERSION=0.0~20261230.8227943f"), build()
+	former, present := build("VERSION=0.9.0"), build()
 	v.sh("rpm --install --nodeps " + former + "; rpm --verify --nodeps tarn; ! systemctl is-enabled tarn-agent")
 	v.sh("tarn setup --pool tank; zfs create tank/home; chmod 777 /tank/home; echo old >/tank/home/old")
 	v.sh("truncate -s 8G /var/usb; zpool create usb /var/usb; tarn setup --pool usb; tarn replicate tank/home --to s1#usb --allow 192.0.2.0/24")

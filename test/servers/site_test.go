@@ -58,7 +58,7 @@ func buildPackages(t *testing.T, withRelease bool) string {
 	dir := t.TempDir()
 	script := `make deb DIST="$0"`
 	if withRelease {
-		script += `; git archive --prefix=src/ "$1" | tar -xC "$2"; make -C "$2/src" deb DIST="$0/released" VERSION=0.0~0 TOOLS="$PWD/.tools/bin"`
+		script += `; git archive --prefix=src/ "$1" | tar -xC "$2"; make -C "$2/src" deb DIST="$0/released" VERSION=0.9.0 TOOLS="$PWD/.tools/bin"`
 	}
 	build := exec.Command("sh", "-ec", script, dir, testenv.LastRelease, t.TempDir())
 	build.Dir = root
