@@ -98,7 +98,7 @@ func headings(page string) map[string]bool {
 // pages of the manual, as paths from here.
 func pages(t *testing.T) []string {
 	t.Helper()
-	all := []string{"../README.md", "../deploy/README.md", "../CONTRIBUTING.md", "faults.md", "failing.md"}
+	all := []string{"../README.md", "../deploy/README.md", "../CONTRIBUTING.md", "../CHANGELOG.md", "faults.md", "failing.md"}
 	err := filepath.WalkDir("../docs", func(path string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(path, ".md") {
 			all = append(all, path)

@@ -21,6 +21,7 @@ var locations = map[string]string{
 	"README.md":                    manualDir + "/overview.md",
 	"docs":                         manualDir,
 	"deploy/README.md":             manualDir + "/deploying.md",
+	"CHANGELOG.md":                 manualDir + "/changelog.md",
 	"CONTRIBUTING.md":              manualDir + "/contributing.md",
 	"deploy/examples":              manualDir + "/examples",
 	"test/faults.md":               manualDir + "/faults.md",
