@@ -135,7 +135,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	} else {
 		a.TargetName = targetName(f.share)
 	}
-	a.Reverting = f.share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING && f.view.CommandVersion() >= raftfsm.Version9
+	a.Reverting = f.share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING
 	for _, former := range r.GetFormerKeeps() {
 		if former.GetKeptEarlier() && former.GetUntil().AsTime().After(a.GetKeepsEarlierUntil().AsTime()) {
 			a.KeepsEarlierUntil = former.GetUntil()

@@ -74,9 +74,6 @@ func (r *round) objectionTo(s *shareFacts, consent *tarnv1.Consent, loss *tarnv1
 
 // lostTime returns the span of writes in a loss, computed as the state machine does.
 func (r *round) lostTime(s *shareFacts, loss *tarnv1.LossReport) time.Duration {
-	if !forceVersion(r.view) {
-		return loss.GetKeptAge().AsDuration()
-	}
 	if s.fencing.GetSealed() {
 		return raftfsm.LostTime(loss, s.fencing.GetStartedAt().AsTime())
 	}
@@ -89,7 +86,7 @@ func (r *round) lostTime(s *shareFacts, loss *tarnv1.LossReport) time.Duration {
 func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) string {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
 	share, ok := view.Share(target.GetShareId())
-	if !ok || !forceVersion(view) {
+	if !ok {
 		return ""
 	}
 	s := r.facts(share)

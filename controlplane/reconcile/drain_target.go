@@ -63,7 +63,7 @@ func (r *round) finishGivenUp(s *shareFacts) {
 		if deleting(rep) && rep.GetRemovalCheck() == nil && r.givenUp(rep.GetHostId()) && rep.GetId() != s.owner() && !s.holdsBack(rep) {
 			r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
 				Id: rep.GetId(), ExpectedRevision: rep.GetRevision(), Force: true,
-				Automatic: rep.GetReplaced() && !raftfsm.Mirrored(s.Share) && r.view.CommandVersion() >= raftfsm.Version12, // it was to be put aside
+				Automatic: rep.GetReplaced() && !raftfsm.Mirrored(s.Share), // it was to be put aside
 			}}})
 		}
 	}

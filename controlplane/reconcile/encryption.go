@@ -23,7 +23,7 @@ func (r *round) updateUnencrypted(s *shareFacts, rep *tarnv1.Replica, report *ta
 			found = fromPool
 		}
 	}
-	if found != rep.GetUnencrypted() && r.view.CommandVersion() >= raftfsm.Version14 {
+	if found != rep.GetUnencrypted() {
 		t.Unencrypted = new(found)
 	}
 }

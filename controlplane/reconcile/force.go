@@ -3,16 +3,11 @@ package reconcile
 import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 // A forced promotion begins as a planned one that carries a consent to data loss. As long as the owner
 // can stop and send its remaining data, it does, and nothing is lost. The leader switches to forced
 // mode only when that cannot complete and the consent covers the loss.
-
-// forceVersion reports whether forced promotions begin as planned ones at the cluster's command
-// version.
-func forceVersion(v *raftfsm.View) bool { return v.CommandVersion() >= raftfsm.Version7 }
 
 // awaitsSecond reports whether a required second consent is still missing.
 func awaitsSecond(second *tarnv1.SecondConsent) bool {
@@ -75,7 +70,7 @@ func (r *round) needsAttestation(s *shareFacts, attestation string) bool {
 // owner.
 func (r *round) awaitsAttestation(s *shareFacts) bool {
 	f := s.fencing
-	return f.GetConsent() != nil && forceVersion(r.view) && f.GetProof() == unproved && r.ownerSilent(s) && r.needsAttestation(s, f.GetAttestation())
+	return f.GetConsent() != nil && f.GetProof() == unproved && r.ownerSilent(s) && r.needsAttestation(s, f.GetAttestation())
 }
 
 // targetStalled reports whether a preparation is at least StopTime old and its target has received
@@ -96,7 +91,7 @@ func (r *round) receivesNothing(target *tarnv1.Replica) bool {
 func (r *round) forceInstead(s *shareFacts) (done bool) {
 	f := s.fencing
 	target, ok := r.view.Replica(f.GetTargetReplicaId())
-	if f.GetConsent() == nil || !forceVersion(r.view) || !ok || awaitsSecond(f.GetSecond()) || !r.mustForce(s, target) {
+	if f.GetConsent() == nil || !ok || awaitsSecond(f.GetSecond()) || !r.mustForce(s, target) {
 		return false
 	}
 	if o := r.objectionTo(s, f.GetConsent(), r.foresee(s, target).Loss); o != nil {
@@ -140,5 +135,5 @@ const adviceOnReturn = " A promotion without --force moves the share without los
 // still be cancelled. That owner still has the data that the promotion would lose.
 func (r *round) ownerReturned(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
-	return ok && forceVersion(r.view) && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && !r.ownerPoolLost(s)
+	return ok && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && !r.ownerPoolLost(s)
 }

@@ -40,7 +40,7 @@ func (r *round) followTree(group *shareFacts) {
 		}
 	}
 	same := slices.EqualFunc(survey.GetContainers(), group.GetTree().GetContainers(), func(a, b *tarnv1.TreeContainer) bool { return proto.Equal(a, b) })
-	if !same && r.view.CommandVersion() >= raftfsm.Version9 {
+	if !same {
 		c.Containers = survey.GetContainers()
 	}
 	if proto.Size(c) > 0 {

@@ -13,7 +13,7 @@ import (
 // newUpkeep returns the end of a host's certificate and the integrity of its pools, as far as they differ from its record.
 func (r *round) newUpkeep(h *tarnv1.Host) (ends *timestamppb.Timestamp, changed []*tarnv1.PoolIntegrity) {
 	seen := r.obs.Hosts[h.GetId()]
-	if seen == nil || r.view.CommandVersion() < raftfsm.Version11 {
+	if seen == nil {
 		return nil, nil
 	}
 	if seen.CertificateEnds.GetSeconds() != h.GetCertificateEndsAt().GetSeconds() {

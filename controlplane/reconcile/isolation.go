@@ -24,7 +24,7 @@ const standingCapability = "standing_rights"
 func (r *round) updateIsolation(s *shareFacts) {
 	f := s.fencing
 	wanted := extraspec.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s) && !raftfsm.Mirrored(s.Share) && !raftfsm.IsBackup(s.Share)
-	if !wanted && !raftfsm.MayStand(s.Share) || !MayBeWritten(s.Share) || r.view.CommandVersion() < raftfsm.Version7 {
+	if !wanted && !raftfsm.MayStand(s.Share) || !MayBeWritten(s.Share) {
 		return
 	}
 	if to := r.nextIsolation(s, wanted); to != f.GetOnIsolation() {

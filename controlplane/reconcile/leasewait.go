@@ -21,9 +21,7 @@ func (p Policy) Wait(v *raftfsm.View) time.Duration { return max(p.LeaseWait, v.
 
 // MayGrant reports whether this leader may grant leases: the log must make later leaders wait long
 // enough for them. Confirm the leadership after the request has arrived, and read v after that.
-func (p Policy) MayGrant(v *raftfsm.View) bool {
-	return v.CommandVersion() < raftfsm.Version6 || v.LeaseWait() >= p.LeaseWait
-}
+func (p Policy) MayGrant(v *raftfsm.View) bool { return v.LeaseWait() >= p.LeaseWait }
 
 // WaitDue reports whether the leader has to write its own LeaseWait into the log now. led is how
 // long it has led. If it has to do so later, after is the time until then. after is 0 if only a
@@ -31,7 +29,7 @@ func (p Policy) MayGrant(v *raftfsm.View) bool {
 func (p Policy) WaitDue(v *raftfsm.View, led time.Duration) (due bool, after time.Duration) {
 	logged := v.LeaseWait()
 	switch {
-	case v.CommandVersion() < raftfsm.Version6, logged == p.LeaseWait:
+	case logged == p.LeaseWait:
 		return false, 0
 	case logged < p.LeaseWait || led >= logged:
 		return true, 0

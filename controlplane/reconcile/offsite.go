@@ -110,7 +110,7 @@ func OrphanToTakeUp(v *raftfsm.View, unknown []*tarnv1.UnknownReplica, share *ta
 // offsiteCopy returns the request for a member's copy on an off-site host.
 func (t *copyTree) offsiteCopy(m *tarnv1.Share) *raftv1.MemberCopy {
 	c := &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()}
-	if seen := t.obs.Hosts[t.root.GetHostId()]; seen != nil && t.view.CommandVersion() >= raftfsm.Version10 {
+	if seen := t.obs.Hosts[t.root.GetHostId()]; seen != nil {
 		c.ReplicaId = OrphanToTakeUp(t.view, seen.Unknown, m, t.root.GetPool())
 	}
 	return c

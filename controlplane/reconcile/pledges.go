@@ -15,7 +15,7 @@ import (
 
 // updatePledging adds a transition if the list of a share's pledging replicas is outdated, or has been confirmed.
 func (r *round) updatePledging(s *shareFacts) {
-	if r.view.CommandVersion() < raftfsm.Version12 || !raftfsm.MayUsePledges(s.Share) || s.report(s.owner()) == nil || !r.obs.Heard(s.replica(s.owner()).GetHostId()) {
+	if !raftfsm.MayUsePledges(s.Share) || s.report(s.owner()) == nil || !r.obs.Heard(s.replica(s.owner()).GetHostId()) {
 		return
 	}
 	p, wanted, wait := s.fencing.GetPledging(), r.pledgers(s), r.policy.Wait(r.view)

@@ -79,15 +79,12 @@ const adviceOnLag = " Promote again when `tarn replica show` says that the repli
 	"or promote with --at-once: writes are refused then until it has the rest."
 
 // stopTime returns how long the owner may take to stop: the rest of the promotion's own timeout. Without one it is nil,
-// and the time counts from the last progress. Leaders before version 12 need a fixed time for a large group.
+// and the time counts from the last progress.
 func (r *round) stopTime(s *shareFacts) *durationpb.Duration {
-	switch {
-	case s.fencing.GetPreparing().GetUntil() != nil:
-		return durationpb.New(max(time.Second, r.timeLeft(s)))
-	case r.view.CommandVersion() < raftfsm.Version12:
-		return durationpb.New(r.stopAllowance(s))
+	if s.fencing.GetPreparing().GetUntil() == nil {
+		return nil
 	}
-	return nil
+	return durationpb.New(max(time.Second, r.timeLeft(s)))
 }
 
 // ready reports whether a prepared promotion would block writes only briefly if it began now.

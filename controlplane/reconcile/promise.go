@@ -258,7 +258,7 @@ func (l *layout) take(s step) {
 			l.bequeath()
 			l.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
 				Id: s.heir.GetId(), OpId: l.ids(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
-				ExpectedEpoch: l.share.fencing.GetEpoch(), CatchUp: l.view.CommandVersion() >= raftfsm.Version6,
+				ExpectedEpoch: l.share.fencing.GetEpoch(), CatchUp: true,
 			}}})
 		}
 	case actDelete, actOrphan:

@@ -75,8 +75,6 @@ func (l *layout) awaitStandby(rep, heir *tarnv1.Replica) step {
 // prove returns the step that removes rep if all its data are elsewhere. If its host cannot say, the dataset stays.
 func (l *layout) prove(rep *tarnv1.Replica) step {
 	switch f := l.flawsOf(l.share, rep); {
-	case l.view.CommandVersion() < raftfsm.Version12:
-		return l.blocked("keeps replica %s until all control-plane nodes are upgraded; `tarn status` names those that are not", rep.GetId())
 	case l.givenUp(rep.GetHostId()):
 		return step{action: actOrphan}
 	case f&(flawHostDown|flawPoolLost) != 0:

@@ -35,7 +35,7 @@ func (l *layout) mayGrow() bool {
 
 // writtenOff reports whether a lost replica no longer counts for tarn:replicas: it has a spare, or is due for one.
 func (l *layout) writtenOff(rep *tarnv1.Replica) bool {
-	if rep == l.owner || !l.lost(rep) || !l.movable() || l.view.CommandVersion() < raftfsm.Version11 {
+	if rep == l.owner || !l.lost(rep) || !l.movable() {
 		return false
 	}
 	if l.spareFor(rep) != nil {
@@ -68,7 +68,7 @@ func (l *layout) replenish() (_ step, due bool) {
 	if has >= wanted || !l.mayGrow() || raftfsm.Mirrored(l.share.Share) && len(l.share.replicas) > 1 {
 		return step{}, false
 	}
-	w := wish{replica: &tarnv1.Replica{}, freeZone: l.view.CommandVersion() < raftfsm.Version11 && !raftfsm.Mirrored(l.share.Share)}
+	w := wish{replica: &tarnv1.Replica{}}
 	if l.ordinary() >= wanted {
 		w.old = cmp.Or(l.find(func(rep *tarnv1.Replica) bool { return l.writtenOff(rep) && l.spareFor(rep) == nil }), l.find(l.writtenOff))
 		if w.replica.SpareFor = w.old.GetId(); w.old == nil || l.lost(l.owner) {
@@ -102,7 +102,7 @@ func (l *layout) spreadOut() (_ step, due bool) {
 
 // mayMove reports whether one of the share's copies may begin to move.
 func (l *layout) mayMove() bool {
-	return l.movable() && l.mayGrow() && l.good(l.owner) && l.view.CommandVersion() >= raftfsm.Version11 &&
+	return l.movable() && l.mayGrow() && l.good(l.owner) &&
 		!slices.ContainsFunc(l.home, func(rep *tarnv1.Replica) bool { return l.leaves(rep) || rep.GetMovesFrom() != "" })
 }
 

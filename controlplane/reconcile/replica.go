@@ -211,7 +211,7 @@ func (r *round) replicaState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.
 	}
 	if want := r.measuredState(s, rep, report, status, t); want != rep.GetReplicaState() {
 		t.ReplicaState = want
-		if rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && r.view.CommandVersion() >= raftfsm.Version8 {
+		if rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
 			t.BehindSince = timestamppb.New(r.now.Add(-r.obs.BehindFor(rep)))
 		}
 		if fault := s.fault(report); fault != nil && want == tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC {

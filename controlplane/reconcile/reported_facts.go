@@ -18,14 +18,14 @@ func (r *round) updateExports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 	if !secondary && !s.serves(rep, report) && !(raftfsm.Mirrored(s.Share) && report.GetWritable()) {
 		return
 	}
-	if secondary && s.aboutToExport(report) || r.sameExports(rep.GetExportLocations(), report.GetExports()) {
+	if secondary && s.aboutToExport(report) || sameExports(rep.GetExportLocations(), report.GetExports()) {
 		return
 	}
 	t.SetExportLocations = true
 	for _, e := range report.GetExports() {
 		t.ExportLocations = append(t.ExportLocations, &tarnv1.ExportLocation{
 			Id: r.exportID(rep, e.GetPath()), ShareId: rep.GetShareId(), ReplicaId: rep.GetId(),
-			Path: e.GetPath(), Preferred: e.GetPreferred(), IsAdminOnly: e.GetIsAdminOnly(), MountOptions: r.mountOptions(e),
+			Path: e.GetPath(), Preferred: e.GetPreferred(), IsAdminOnly: e.GetIsAdminOnly(), MountOptions: e.MountOptions,
 		})
 	}
 }
@@ -46,19 +46,9 @@ func (r *round) exportID(rep *tarnv1.Replica, path string) string {
 	return r.ids()
 }
 
-// mountOptions returns the mount options of an export; nil below Version7, whose state cannot store
-// them.
-func (r *round) mountOptions(e *tarnv1.ReportedExport) *string {
-	if r.view.CommandVersion() < raftfsm.Version7 {
-		return nil
-	}
-	return e.MountOptions
-}
-
-func (r *round) sameExports(have []*tarnv1.ExportLocation, said []*tarnv1.ReportedExport) bool {
+func sameExports(have []*tarnv1.ExportLocation, said []*tarnv1.ReportedExport) bool {
 	return slices.EqualFunc(have, said, func(a *tarnv1.ExportLocation, b *tarnv1.ReportedExport) bool {
-		options := r.mountOptions(b)
-		same := (a.MountOptions == nil) == (options == nil) && a.GetMountOptions() == b.GetMountOptions()
+		same := (a.MountOptions == nil) == (b.MountOptions == nil) && a.GetMountOptions() == b.GetMountOptions()
 		return same && a.GetPath() == b.GetPath() && a.GetPreferred() == b.GetPreferred() && a.GetIsAdminOnly() == b.GetIsAdminOnly()
 	})
 }
@@ -156,11 +146,11 @@ func (r *round) finishRevert(s *shareFacts) {
 	switch {
 	case s.GetResizeStatus() != tarnv1.Status_STATUS_REVERTING || s.fenced():
 		return
-	case report.GetRefusedRevertEpoch() == s.fencing.GetEpoch() && r.view.CommandVersion() >= raftfsm.Version9:
+	case report.GetRefusedRevertEpoch() == s.fencing.GetEpoch():
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
 		r.reportFailure(s, shareResource(s), actionRevert, "The revert was cancelled, and the share is unchanged: "+whyNotReverted(report))
 		return
-	case raftfsm.IsMember(s.Share) && s.lacksDataset(report) && r.view.CommandVersion() >= raftfsm.Version9: // or it would never leave its group
+	case raftfsm.IsMember(s.Share) && s.lacksDataset(report): // or it would never leave its group
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch(), CancelRevert: true})
 		r.reportFailure(s, shareResource(s), actionRevert,
 			"The revert of this member was cancelled: its dataset is missing. `tarn recover NAME --from HOST` gets it from a copy.")

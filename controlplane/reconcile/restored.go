@@ -44,7 +44,7 @@ func reportedEpoch(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (epochRepo
 // concurrent takeovers, because epochs are committed before hosts learn of them. During a promotion
 // the next epoch counts as known, since both sides use it as their floor.
 func (r *round) settleRestored(s *shareFacts) {
-	if s.fencing == nil || r.view.CommandVersion() < raftfsm.Version6 {
+	if s.fencing == nil {
 		return
 	}
 	var newest *epochReport

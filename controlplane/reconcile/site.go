@@ -191,13 +191,11 @@ func (l *layout) siteAt(place schedule.Placement, w wish) site {
 	rep := proto.CloneOf(w.replica)
 	rep.ShareId, rep.HostId, rep.Pool, rep.Keep = l.share.GetId(), place.HostID, place.Pool, w.old.GetKeep()
 	rep.KeepsEarlier = l.share.GetTree() != nil // the copies of its members adopt the datasets that they find
-	if l.view.CommandVersion() >= raftfsm.Version11 {
-		if inZone(l.beside(w.old), place.Zone) {
-			rep.WantedZones = int32(l.wantedZones(w.old))
-		}
-		if w.old != nil && l.leaves(w.old) && w.old.GetAvailabilityZone() == place.Zone {
-			rep.DisplacedInEpoch = w.old.GetDisplacedInEpoch()
-		}
+	if inZone(l.beside(w.old), place.Zone) {
+		rep.WantedZones = int32(l.wantedZones(w.old))
+	}
+	if w.old != nil && l.leaves(w.old) && w.old.GetAvailabilityZone() == place.Zone {
+		rep.DisplacedInEpoch = w.old.GetDisplacedInEpoch()
 	}
 	return site{Placement: place, replica: rep, crowded: !l.suits(w.old, place.Zone)}
 }
@@ -223,7 +221,7 @@ func (l *layout) request(w wish) *schedule.Request {
 	req.Avoid = func(h *tarnv1.Host, pool, zone string) string {
 		switch {
 		case encrypted && !extraspec.PoolCan(h, pool, extraspec.EncryptsCapability):
-			return "the pool is not encrypted, or its agent is too old to tell"
+			return "the pool is not encrypted"
 		case l.lost(&tarnv1.Replica{HostId: h.GetId(), Pool: pool}):
 			return "the host is silent, or has lost the pool"
 		case w.avoid != nil && w.avoid(h.GetId()):

@@ -21,7 +21,7 @@ const restoredPatience = 30 * time.Second
 // again.
 func (r *round) allHostsReported() bool {
 	led := r.obs.Now.Sub(r.obs.Since)
-	if led >= restoredPatience || r.view.CommandVersion() < raftfsm.Version6 {
+	if led >= restoredPatience {
 		return true
 	}
 	if led < r.obs.ReportInterval {
@@ -41,7 +41,7 @@ func (r *round) allHostsReported() bool {
 // above known and are not recorded yet. It returns none unless the cluster was restored: only then can
 // a host know more than the state.
 func (r *round) newUnknownReplicas(s *shareFacts, known uint64) []*tarnv1.UnknownReplica {
-	if !r.view.Restored() || r.view.CommandVersion() < raftfsm.Version6 {
+	if !r.view.Restored() {
 		return nil
 	}
 	var out []*tarnv1.UnknownReplica
