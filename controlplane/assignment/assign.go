@@ -33,8 +33,6 @@ type facts struct {
 	// guests are replicas of other shares that are being made from a snapshot of this one.
 	guests []*tarnv1.Replica
 	clone  *tarnv1.CloneSource
-	// targetChecks is the result of TargetChecks.
-	targetChecks bool
 	// pool or network is the source of the share's addresses; both may be nil.
 	pool    *tarnv1.AddressPool
 	network *tarnv1.ShareNetwork
@@ -86,16 +84,6 @@ func role(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Role {
 		return tarnv1.Role_ROLE_FENCED
 	}
 	return tarnv1.Role_ROLE_SECONDARY
-}
-
-// TargetCapability is that of an agent that reports checked_op_id.
-const TargetCapability = "target_check"
-
-// TargetChecks reports whether the target of a promotion reports checked_op_id, and every leader waits for that.
-func TargetChecks(v *raftfsm.View, f *tarnv1.Fencing) bool {
-	target, _ := v.Replica(f.GetTargetReplicaId())
-	host, _ := v.Host(target.GetHostId())
-	return v.CommandVersion() >= raftfsm.Version12 && host.GetCapabilities()[TargetCapability] == "true"
 }
 
 // isForcedTarget reports that r is the target of a forced promotion.
@@ -216,7 +204,7 @@ func (f *facts) fillPromotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	}
 	switch r.GetId() {
 	case fencing.GetOwnerReplicaId():
-		a.OpId, a.ReusesHead = fencing.GetOpId(), f.targetChecks
+		a.OpId, a.ReusesHead = fencing.GetOpId(), true
 	case fencing.GetTargetReplicaId():
 		a.OpId = fencing.GetOpId()
 		a.Seal = isForcedTarget(fencing, r)
@@ -273,7 +261,7 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	if role == tarnv1.Role_ROLE_ACTIVE && hasAddress(f.share, r) {
 		e.Service = f.service(r)
 	}
-	if f.share.GetIsSoftDeleted() || f.share.GetTree().GetContainer() || e.ShareServer != nil && !f.knowsShareServers(r) {
+	if f.share.GetIsSoftDeleted() || f.share.GetTree().GetContainer() {
 		return e
 	}
 	if extraspec.HasAnonymous(f.share.GetExtraSpecs()) {
@@ -291,9 +279,6 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 		readOnly = true
 	default:
 		return e
-	}
-	if h, _ := f.host(r.GetHostId()); e.Anonuid != nil && !raftfsm.MapsAnonymous(h) {
-		return e // its clients would act as another user
 	}
 	for _, rule := range f.rules {
 		if rule.GetDenied() {

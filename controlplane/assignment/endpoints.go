@@ -24,13 +24,6 @@ func (f *facts) shareServer(r *tarnv1.Replica) *tarnv1.Endpoint {
 	}
 }
 
-// knowsShareServers reports whether the replica's agent supports share servers. An older agent would
-// apply a tenant's access rules to the host's own network.
-func (f *facts) knowsShareServers(r *tarnv1.Replica) bool {
-	h, _ := f.host(r.GetHostId())
-	return h.GetCapabilities()["share_servers"] != ""
-}
-
 // service returns the endpoint of the share's service address on r; nil if the share has none, or has
 // it in another subnet than r's.
 func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {

@@ -61,17 +61,13 @@ func byReplica(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(
 // forShare returns the assignments of a host's replicas of one share.
 func forShare(view *raftfsm.View, hostID, shareID string) (out []*tarnv1.Assignment) {
 	share, ok := view.Share(shareID)
-	host, _ := view.Host(hostID)
-	if !ok || raftfsm.IsBackup(share) && !raftfsm.KeepsBackups(host) {
+	if !ok {
 		return nil
 	}
 	f := gather(view, share)
 	for _, r := range f.replicas {
 		if r.GetHostId() == hostID {
 			a := f.assignment(r)
-			if a.GetRole() == tarnv1.Role_ROLE_DELETING && a.GetRemovalCheck() != nil && !raftfsm.ChecksRemovals(host) {
-				continue // the agent would destroy the dataset unchecked
-			}
 			a.TakesOrphan = raftfsm.Managing(r.GetStatus()) && Unassigned(view, r.GetManagedFrom())
 			out = append(out, a)
 		}
@@ -112,7 +108,6 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 			f.guests = append(f.guests, beingCloned(view, clone)...)
 		}
 	}
-	f.targetChecks = f.share.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && TargetChecks(view, f.share.GetFencing())
 	return f
 }
 

@@ -145,18 +145,17 @@ func TestCloneNeverBecomesEmpty(t *testing.T) {
 	}
 }
 
-// An agent that does not know backups would destroy the source's data.
-func TestAnOlderAgentGetsNoOrderToRemoveASource(t *testing.T) {
+// Without the mark the agent would destroy the source's data.
+func TestOrderToRemoveASourceSaysThatItIsOne(t *testing.T) {
 	l := &log{t: t, fsm: raftfsm.New(raftfsm.Config{})}
-	register := func(knowsBackups string) {
-		l.apply(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
-			Id: "h", Name: "h", AvailabilityZone: "z", Backend: "b", Address: "h:9", SessionId: "1",
-			Pools:        []*tarnv1.Pool{{Name: "p", ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
-			Capabilities: map[string]string{raftfsm.InPlaceCapability: "true", "tarn:backup": knowsBackups},
-		}}}})
-	}
-	l.apply(&raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.Version10}}})
-	register("true")
+	l.apply(&raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
+		SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.CommandVersion},
+	}})
+	l.apply(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
+		Id: "h", Name: "h", AvailabilityZone: "z", Backend: "b", Address: "h:9", SessionId: "1",
+		Pools:        []*tarnv1.Pool{{Name: "p", ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
+		Capabilities: map[string]string{raftfsm.InPlaceCapability: "true", "tarn:backup": "true"},
+	}}}})
 	l.apply(&raftv1.Command{Verb: &raftv1.Command_PutShareType{PutShareType: &raftv1.PutShareType{ShareType: &tarnv1.ShareType{
 		Id: "t", Name: "t", ExtraSpecs: map[string]string{"replication_type": "dr", "tarn:backup": "on"},
 	}}}})
@@ -167,10 +166,6 @@ func TestAnOlderAgentGetsNoOrderToRemoveASource(t *testing.T) {
 	l.transitions(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: "source", Status: tarnv1.Status_STATUS_AVAILABLE}}})
 	l.apply(&raftv1.Command{Verb: &raftv1.Command_DeleteShare{DeleteShare: &raftv1.DeleteShare{Id: "s", Force: true}}})
 	if told, _ := ForHost(l.fsm.View(), "h"); len(told) != 1 || told[0].GetBackup() != tarnv1.BackupPart_BACKUP_PART_SOURCE {
-		t.Errorf("the agent is told %v", told)
-	}
-	register("")
-	if told, _ := ForHost(l.fsm.View(), "h"); len(told) != 0 {
-		testenv.Broken(t, "after its downgrade the agent is told %v", told)
+		testenv.Broken(t, "the agent is told %v", told)
 	}
 }

@@ -9,9 +9,8 @@ import (
 // longer in the state. It never includes a replica that is in the state.
 func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 	var out []*tarnv1.Assignment
-	host, _ := view.Host(hostID)
 	for o := range view.RemovalsOn(hostID) {
-		if _, exists := view.Replica(o.GetReplicaId()); exists || o.GetSource() && !raftfsm.KeepsBackups(host) {
+		if _, exists := view.Replica(o.GetReplicaId()); exists {
 			continue
 		}
 		share, _ := view.Share(o.GetShareId())

@@ -70,7 +70,8 @@ func (r *round) needsAttestation(s *shareFacts, attestation string) bool {
 // owner.
 func (r *round) awaitsAttestation(s *shareFacts) bool {
 	f := s.fencing
-	return f.GetConsent() != nil && f.GetProof() == unproved && r.ownerSilent(s) && r.needsAttestation(s, f.GetAttestation())
+	return f.GetConsent() != nil && f.GetProof() == unproved &&
+		r.ownerSilent(s) && r.needsAttestation(s, f.GetAttestation())
 }
 
 // targetStalled reports whether a preparation is at least StopTime old and its target has received

@@ -10,7 +10,6 @@ import (
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 // specsCommand gives a share its own values. An empty one is reset.
@@ -59,7 +58,7 @@ func TestMemberKeepsItsOwnAccess(t *testing.T) {
 		t.Error("a member has got its own RPO")
 	}
 	anonymous := specsCommand(member(), map[string]string{extraspec.AnonUIDKey: "1000"})
-	if err := w.apply(anonymous).Err; err == nil || raftfsm.VersionOf(anonymous) != raftfsm.Version14 {
+	if err := w.apply(anonymous).Err; err == nil {
 		t.Errorf("agents that would ignore tarn:anonuid have got it: %v", err)
 	}
 }

@@ -103,14 +103,14 @@ func TestMembersPolicyOutlastsTheUpgrade(t *testing.T) {
 	w.expectPolicies("b", "10y:1mo 60d:1d")
 }
 
-func TestRuleForNamesNeedsNewAgentsAndNodes(t *testing.T) {
+func TestRuleForNamesNeedsNewAgents(t *testing.T) {
 	const policy = "30d:1d,keep:before-"
 	w := groupWorld(t, "m")
 	for _, cmd := range []*raftv1.Command{
 		specsCommand(w.member(0), map[string]string{extraspec.KeepKey: policy}),
 		w.keepCommand(w.group(), "b", &raftv1.SetReplicaKeep{Keep: policy}),
 	} {
-		if err := w.apply(cmd).Err; err == nil || !strings.Contains(err.Error(), "upgrade") || raftfsm.VersionOf(cmd) != raftfsm.Version14 {
+		if err := w.apply(cmd).Err; err == nil || !strings.Contains(err.Error(), "upgrade") {
 			t.Errorf("%v: %v", cmd, err)
 		}
 	}

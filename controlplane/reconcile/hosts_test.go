@@ -12,7 +12,6 @@ import (
 
 	"tarn/controlplane/assignment"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 func durationOf(d time.Duration) *durationpb.Duration { return durationpb.New(d) }
@@ -53,6 +52,12 @@ type simHost struct {
 	idle bool
 	// blind: it does not say which snapshots it has.
 	blind bool
+	// listsNothing: it sends no snapshot lists for a removal.
+	listsNothing bool
+	// checksNothing: as the target of a promotion it reports no check.
+	checksNothing bool
+	// confirmsNothing: it sends no PledgeReport, and does not confirm the end of a standing right.
+	confirmsNothing bool
 	// unexported: it exports nothing.
 	unexported bool
 	// failing is reported for every replica.
@@ -229,9 +234,31 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	}
 	r.revision, r.gen = a.GetExports().GetRevision(), a.GetResyncGeneration()
 	h.describe(a, r, out)
+	h.confirm(a, out)
 	h.followTree(a, r, out)
 	proto.Merge(out, h.adds)
 	return out
+}
+
+// confirm reports that the host has obeyed the orders about its rights, and checked a promotion's final snapshot.
+func (h *simHost) confirm(a *tarnv1.Assignment, out *tarnv1.ReplicaReport) {
+	if a.GetFinalGuid() != 0 && a.GetFinalGuid() == out.GetHeadGuid() && !h.checksNothing {
+		out.CheckedOpId = a.GetOpId()
+	}
+	if h.confirmsNothing {
+		return
+	}
+	if a.GetPledge() != nil {
+		out.Pledge = &tarnv1.PledgeReport{Ended: out.GetSealAck() != nil}
+	}
+	asked := []*tarnv1.LeaseShare{{ShareId: a.GetShareId(), ReplicaId: a.GetReplicaId(), Epoch: a.GetEpoch()}}
+	granted, _ := assignment.Entitled(h.w.fsm.View(), h.id, asked)
+	for _, g := range granted {
+		out.EndedStanding = g.GetEndsStanding()
+		if out.GetPledge() != nil && g.GetTerms() != nil {
+			out.Pledge.Versions = []string{g.GetTerms().GetVersion()}
+		}
+	}
 }
 
 func (h *simHost) serve(a *tarnv1.Assignment, r *simReplica) {
@@ -332,7 +359,7 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 	if h.w.detailed {
 		out.History = h.extent(r)
 	}
-	if host, _ := h.w.fsm.View().Host(h.id); a.GetListStates() && raftfsm.ChecksRemovals(host) {
+	if a.GetListStates() && !h.listsNothing {
 		out.SnapshotList = h.list(r)
 	}
 	if r.head() != 0 {

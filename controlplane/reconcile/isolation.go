@@ -15,10 +15,6 @@ const (
 	standingEnds   = tarnv1.OnIsolation_ON_ISOLATION_ENDING
 )
 
-// standingCapability is advertised by hosts whose agents support standing rights: permissions to write
-// that do not expire.
-const standingCapability = "standing_rights"
-
 // updateIsolation adds a transition if the share's on_isolation has to change. That field sets whether
 // the owner keeps serving when it is cut off from the control plane.
 func (r *round) updateIsolation(s *shareFacts) {
@@ -39,16 +35,14 @@ func (r *round) updateIsolation(s *shareFacts) {
 func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 	is := s.fencing.GetOnIsolation()
 	owner, _ := r.view.Replica(s.owner())
-	host, _ := r.view.Host(owner.GetHostId())
-	able := host.GetCapabilities()[standingCapability] == "true"
 	switch {
-	case !r.obs.Heard(host.GetId()):
+	case !r.obs.Heard(owner.GetHostId()):
 		return is
-	case serve && able:
+	case serve:
 		return servesIsolated
 	case is == servesIsolated:
 		return standingEnds
-	case !able || s.report(s.owner()).GetEndedStanding() == s.fencing.GetIsolationChanges():
+	case s.report(s.owner()).GetEndedStanding() == s.fencing.GetIsolationChanges():
 		return stopsIsolated
 	}
 	return is
@@ -59,8 +53,7 @@ func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 // backup.
 func (r *round) leaseEnds(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
-	host, _ := r.view.Host(owner.GetHostId())
-	unknown := host.GetCapabilities()[standingCapability] == "true" && slices.Contains(s.fencing.GetUnheardReplicaIds(), s.owner())
+	unknown := slices.Contains(s.fencing.GetUnheardReplicaIds(), s.owner())
 	return !raftfsm.MayStand(s.Share) && !unknown && r.targetBound(s) && enforced(r.fenceClass(owner.GetHostId()))
 }
 

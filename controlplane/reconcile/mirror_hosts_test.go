@@ -51,7 +51,7 @@ func newMirrorWorld(t fataler, names ...string) *mirrorWorld {
 	for _, name := range names {
 		w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
 			Id: name, Name: name, AvailabilityZone: "z" + name, Backend: "sim", Address: name + ":1", SessionId: "1",
-			Capabilities: map[string]string{"service_addresses": "true", "tarn:address_tags": "lan", raftfsm.ProofCapability: "true"},
+			Capabilities: map[string]string{"service_addresses": "true", "tarn:address_tags": "lan"},
 			Pools: []*tarnv1.Pool{{
 				Name: "p", ReplicationDomain: "d", TotalCapacityGib: 1000, FreeCapacityGib: 1000, Health: "ONLINE",
 				ReplicationTypes: []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE},

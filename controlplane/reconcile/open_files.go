@@ -10,7 +10,6 @@ import (
 // A share with open files on its host cannot be unmounted there, and so cannot move.
 
 // lookTime is how long a promotion waits for the owner's host to list the processes with open files.
-// Agents of older releases never send that list.
 const lookTime = 5 * time.Second
 
 // adviceOnOpen is the advice in user messages about open files.

@@ -39,9 +39,9 @@ func (r *round) pledgers(s *shareFacts) (ids []string) {
 	}
 	localElsewhere := false
 	for _, rep := range s.replicas {
-		switch host, _ := r.view.Host(rep.GetHostId()); {
+		switch {
 		case raftfsm.IsOffsite(rep) || raftfsm.IsGoing(rep):
-		case !raftfsm.CanPledge(host), r.ownerPoolLost(s) && raftfsm.IsLocalCopy(rep): // only a lease can make way for these
+		case r.ownerPoolLost(s) && raftfsm.IsLocalCopy(rep): // only a lease can make way for it
 			return nil
 		case raftfsm.IsLocalCopy(rep):
 			localElsewhere = localElsewhere || rep.GetHostId() != owner.GetHostId()
@@ -61,9 +61,6 @@ func (r *round) newlyConfirmed(s *shareFacts) bool {
 	p := s.fencing.GetPledging()
 	if p == nil || len(p.GetReplicaIds()) > 0 && slices.Equal(p.GetReplicaIds(), p.GetBoundIds()) {
 		return false
-	}
-	if host, _ := r.view.Host(s.replica(s.owner()).GetHostId()); !raftfsm.CanPledge(host) {
-		return len(p.GetReplicaIds()) == 0
 	}
 	said := s.report(s.owner()).GetPledge()
 	if p.GetVersion() == "" {

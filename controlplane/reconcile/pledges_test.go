@@ -13,13 +13,13 @@ import (
 	"tarn/raftfsm"
 )
 
-// pledgingWorld is standbyWorld with a copy on b, and hosts that can pledge. Tests set their PledgeReports.
+// pledgingWorld is standbyWorld with a copy on b. Tests set the PledgeReports of its hosts.
 func pledgingWorld(t *testing.T) *world {
 	w := standbyWorld(t, "b")
-	for _, host := range []string{"a", "b", "c"} {
-		w.setCapability(host, "pledges", "true")
-	}
 	w.run(10 * time.Second)
+	for _, h := range w.hosts {
+		h.confirmsNothing = true
+	}
 	return w
 }
 
@@ -84,15 +84,18 @@ func TestNewCopyIsBoundBeforeItCounts(t *testing.T) {
 	}
 }
 
-func TestOlderHostEndsPledging(t *testing.T) {
-	w := pledgingWorld(t)
-	w.setCapability("b", "pledges", "false")
-	if w.reportsPledge("a", &tarnv1.PledgeReport{}); w.pledging() == nil || len(w.pledging().GetReplicaIds()) > 0 {
-		t.Fatalf("before the owner's confirmation: %v", w.pledging())
+// TestSilentHostWithoutFlagsHoldsUpNothing: Apply does not bind the copy on a host whose stored record lacks the flag.
+func TestSilentHostWithoutFlagsHoldsUpNothing(t *testing.T) {
+	w := standbyWorld(t, "b", "c")
+	w.setCapability("b", "pledges", "")
+	w.hosts["b"].cut = true
+	w.run(time.Minute)
+	proposed := len(w.log)
+	if w.run(time.Minute); len(w.log) > proposed+2 { // checkpoints
+		t.Errorf("the leader goes on proposing: %v", w.log[proposed:])
 	}
-	w.reportsPledge("a", &tarnv1.PledgeReport{Versions: []string{w.pledging().GetVersion()}})
 	w.hosts["a"].cut = true
-	if w.run(time.Minute); w.pledging() != nil || w.ownerOf("s") != "b" {
+	if w.run(time.Minute); w.ownerOf("s") != "c" {
 		t.Errorf("active on %s, with %v", w.ownerOf("s"), w.pledging())
 	}
 }

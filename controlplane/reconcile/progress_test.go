@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"tarn/controlplane/assignment"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -31,7 +30,7 @@ func TestSlowGroupMovesWhileAnyMemberAdvances(t *testing.T) {
 
 func TestPromotionWaitsForTheTargetsCheck(t *testing.T) {
 	w := groupWorld(t, "x")
-	w.setCapability("b", assignment.TargetCapability, "true")
+	w.hosts["b"].checksNothing = true
 	w.promote("s", "b", "op", tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, 0)
 	for _, c := range []struct{ checked, owner string }{{"", "a"}, {"earlier", "a"}, {"op", "b"}} {
 		w.hosts["b"].adds = &tarnv1.ReplicaReport{CheckedOpId: c.checked}

@@ -128,7 +128,7 @@ func (l *layout) mayRebalance(rep *tarnv1.Replica) bool {
 	own, active := l.share.report(rep.GetId()).GetHistory(), l.share.report(l.owner.GetId()).GetHistory()
 	older := extraspec.Keep(l.share.Share, rep) != nil && active.GetSince().AsTime().Sub(own.GetSince().AsTime()) > 24*time.Hour
 	return rep != l.owner && l.good(rep) && rep.GetSpareFor() == "" && rep.GetDisplacedInEpoch() == 0 && rep.GetManagedFrom() == "" &&
-		!older && own.GetKeptStates() <= active.GetKeptStates() && raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId()))
+		!older && own.GetKeptStates() <= active.GetKeptStates()
 }
 
 // relieve returns a move from the fullest pool that has one, to the emptiest that stays no fuller than that. order

@@ -72,7 +72,7 @@ func (l *layout) awaitStandby(rep, heir *tarnv1.Replica) step {
 	return l.blocked("waits for replica %s, which could not take over as %s can: %s", first.GetId(), rep.GetId(), l.advise(l.share, first, unable(first)))
 }
 
-// prove returns the step that removes rep if all its data are elsewhere. If its host cannot say, the dataset stays.
+// prove returns the step that removes rep if all its data are elsewhere. On a given-up host the dataset stays.
 func (l *layout) prove(rep *tarnv1.Replica) step {
 	switch f := l.flawsOf(l.share, rep); {
 	case l.givenUp(rep.GetHostId()):
@@ -82,8 +82,6 @@ func (l *layout) prove(rep *tarnv1.Replica) step {
 			"and `tarn replica delete %[2]s --force` gives up the replica", l.hostName(rep), rep.GetId(), l.whyNot(l.share, rep, f&absent))
 	case f&flawAhead != 0:
 		return l.blocked("waits for a decision about replica %s: %s", rep.GetId(), RollbackAdvice(rep.GetId()))
-	case !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())) && f&absent == 0:
-		return step{action: actOrphan}
 	}
 	return cmp.Or(l.compare(rep).objection(), l.awaitObstacles(rep), l.deleteOrOrphan(rep))
 }
@@ -151,7 +149,7 @@ func (l *layout) checkRemoval(rep *tarnv1.Replica) (commands []*raftv1.Command, 
 	switch {
 	case !raftfsm.Mirrored(l.share.Share) && (l.awaitOwner().stuck || copies.stuck):
 		verb.Cancel, changed = true, true
-	case c.refuted() && !c.unpinned || l.givenUp(rep.GetHostId()) || !raftfsm.ChecksRemovals(l.hostForDrain(rep.GetHostId())):
+	case c.refuted() && !c.unpinned || l.givenUp(rep.GetHostId()):
 		return []*raftv1.Command{removal(rep, true)}, wait
 	case c.refuted() || c.objection().why == nil && !c.arriving:
 		commands = l.pinCommands(c.pins)

@@ -42,12 +42,11 @@ func TestLateOrder(t *testing.T) {
 		want      string
 		orphans   int
 	}{
-		"nothing":                 {func(*world) {}, "A c", 0},
-		"a new leader":            {(*world).lead, "A c", 0},
-		"the owner dies":          {func(w *world) { w.hosts["a"].cut = true }, "A b c", 0},
-		"the heir dies":           {func(w *world) { w.hosts["c"].cut = true }, "A b c", 0},
-		"a snapshot vanishes":     {func(w *world) { w.giveOldStates(map[string]uint64{"a": 2}) }, "A c", 1},
-		"its agent is downgraded": {func(w *world) { w.setCapability("b", raftfsm.ProofCapability, "") }, "A c", 1},
+		"nothing":             {func(*world) {}, "A c", 0},
+		"a new leader":        {(*world).lead, "A c", 0},
+		"the owner dies":      {func(w *world) { w.hosts["a"].cut = true }, "A b c", 0},
+		"the heir dies":       {func(w *world) { w.hosts["c"].cut = true }, "A b c", 0},
+		"a snapshot vanishes": {func(w *world) { w.giveOldStates(map[string]uint64{"a": 2}) }, "A c", 1},
 		"a person deletes it, too": {func(w *world) {
 			w.giveOldStates(map[string]uint64{"a": 2})
 			w.must(deleteOf(w.replicaOn("s", "b")))
@@ -79,23 +78,44 @@ func TestDeletionOfAGroupIsTakenBack(t *testing.T) {
 	w.hosts["a"].cut, w.hosts["c"].cut = true, true
 	w.after(time.Minute, "A b c")
 	w.promote("s", "b", "op", tarnv1.PromotionMode_PROMOTION_MODE_FORCED, 0)
+	w.after(time.Minute, "A b c") // the owner needs no pledge of a copy that was being deleted
+	if r := w.attest("s"); r.Err != nil {
+		t.Fatal(r.Err)
+	}
 	if w.after(time.Minute, "a B c"); len(w.hosts["b"].data) != 3 {
 		t.Errorf("it has the datasets %v", w.hosts["b"].datasets())
 	}
 }
 
-func TestHostThatCannotListKeepsItsDataset(t *testing.T) {
-	for _, older := range []bool{false, true} {
+func TestGivenUpHostKeepsItsDataset(t *testing.T) {
+	w := copiedWorld(t)
+	w.hosts["b"].cut = true
+	w.run(time.Minute)
+	w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c", Force: true}))
+	w.after(time.Minute, "A c")
+	w.hosts["b"].cut = false
+	if w.run(time.Minute); len(w.hosts["b"].orphans) != 1 {
+		t.Error("the dataset is destroyed")
+	}
+}
+
+// TestHostThatCannotListIsWaitedFor: its storage fails before or after the deletion has begun.
+func TestHostThatCannotListIsWaitedFor(t *testing.T) {
+	for _, begun := range []bool{false, true} {
 		w := copiedWorld(t)
-		if w.hosts["b"].cut = !older; older {
-			w.setCapability("b", raftfsm.ProofCapability, "")
+		if begun {
+			w.condemn()
+		} else {
+			w.must(replacement("b", nil))
 		}
-		w.run(time.Minute)
-		w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c", Force: true}))
-		w.after(time.Minute, "A c")
-		w.hosts["b"].cut = false
-		if w.run(time.Minute); len(w.hosts["b"].orphans) != 1 {
-			t.Errorf("older %t: the dataset is destroyed", older)
+		b := w.hosts["b"]
+		b.listsNothing = true
+		if w.run(5 * time.Minute); w.replicaOn("s", "b") == nil || len(b.data) != 1 {
+			t.Fatalf("begun %t: the share is on %q, and the host has %v", begun, w.placement("s"), b.datasets())
+		}
+		b.listsNothing = false
+		if w.after(time.Minute, "A c"); len(b.orphans) > 0 {
+			t.Errorf("begun %t: an orphan is left", begun)
 		}
 	}
 }
@@ -130,7 +150,7 @@ func TestOrdinaryDrainsOfTheFleetEnd(t *testing.T) {
 	f.ledger.checkDebts()
 }
 
-// TestNoStateStandsInByItsTime, although an older agent lists a slot.
+// TestNoStateStandsInByItsTime, although its slot is listed.
 func TestNoStateStandsInByItsTime(t *testing.T) {
 	const day = 86400
 	find := holdings{"r": {Snapshots: []*tarnv1.ListedSnapshot{{Guid: 1, TakenAt: 4*day + 3600}}}}.finder()

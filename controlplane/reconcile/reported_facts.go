@@ -25,7 +25,8 @@ func (r *round) updateExports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 	for _, e := range report.GetExports() {
 		t.ExportLocations = append(t.ExportLocations, &tarnv1.ExportLocation{
 			Id: r.exportID(rep, e.GetPath()), ShareId: rep.GetShareId(), ReplicaId: rep.GetId(),
-			Path: e.GetPath(), Preferred: e.GetPreferred(), IsAdminOnly: e.GetIsAdminOnly(), MountOptions: e.MountOptions,
+			Path: e.GetPath(), Preferred: e.GetPreferred(), IsAdminOnly: e.GetIsAdminOnly(),
+			MountOptions: e.MountOptions,
 		})
 	}
 }

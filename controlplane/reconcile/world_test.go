@@ -139,7 +139,8 @@ func (w *world) addHost(name, zone string, class tarnv1.FenceClass) {
 	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
 		Id: name, Name: name, AvailabilityZone: zone, Backend: "sim", Address: name + ":1", SessionId: "1", FenceClass: class,
 		Capabilities: map[string]string{
-			"revert_to_snapshot_support": "true", "tarn:one_instant": "true", raftfsm.InPlaceCapability: "true", raftfsm.ProofCapability: "true",
+			"revert_to_snapshot_support": "true", "tarn:one_instant": "true", raftfsm.InPlaceCapability: "true",
+			"pledges": "true",
 		},
 		Pools: []*tarnv1.Pool{{
 			Name: "p", ReplicationDomain: "d", TotalCapacityGib: 1000, FreeCapacityGib: 1000, Health: "ONLINE",
