@@ -315,6 +315,10 @@ func (m *machine) pull(a *agent, host uint8, from *agent, past uint16) (memory, 
 	held := w.Pulled(r.step, r.versions, r.err)
 	mem := key.mem.keep(w)
 	mem.held = held != 0 && uint8(held) == newest(b.disk.main.snaps)
+	// A Stepper always wants another pull, so it never notes this itself. Only a target's check depends on it.
+	if r.err == nil && asg.GetOpId() != "" {
+		mem.caughtUp = true
+	}
 	return mem, b.disk, true
 }
 

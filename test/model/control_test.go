@@ -133,7 +133,7 @@ func foundCluster(must func(verb any), version uint32, kind string, class tarnv1
 	for i, h := range hostNames {
 		must(&raftv1.RegisterHost{Host: &tarnv1.Host{
 			Id: h, Name: h, AvailabilityZone: fmt.Sprint("z", i), Backend: "m", Address: h + ":1", SessionId: "1", FenceClass: class,
-			Capabilities: map[string]string{"standing_rights": "true", "in_place": "true"},
+			Capabilities: map[string]string{"in_place": "true"},
 			Pools:        []*tarnv1.Pool{{Name: modelPool, ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
 		}})
 	}
@@ -249,7 +249,8 @@ func (c *control) command(cmd *raftv1.Command) uint16 {
 func (c *control) report(r *tarnv1.ReplicaReport) uint16 {
 	plain := &tarnv1.ReplicaReport{
 		ReplicaId: r.GetReplicaId(), ShareId: r.GetShareId(), HeadGuid: r.GetHeadGuid(), HeadCreatedAt: r.GetHeadCreatedAt(),
-		DemoteAck: r.GetDemoteAck(), SealAck: r.GetSealAck(), DirtyBytes: -1, LagBytes: -1,
+		DemoteAck: r.GetDemoteAck(), SealAck: r.GetSealAck(), CheckedOpId: r.GetCheckedOpId(),
+		DirtyBytes: -1, LagBytes: -1,
 	}
 	if len(r.GetSnapshots()) > 0 {
 		plain.Snapshots, plain.ObservedEpoch = r.GetSnapshots(), r.GetObservedEpoch()

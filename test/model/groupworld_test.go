@@ -287,6 +287,9 @@ func (m *groupMachine) report(w groupWorld, host, share int) *tarnv1.ReplicaRepo
 	} else if p.done {
 		said.SealAck = ack
 	}
+	if host == 1 {
+		said.CheckedOpId = groupOp // the model's copies have no changes of their own
+	}
 	if host == 0 && share == 0 {
 		said.Tree = &tarnv1.TreeSurvey{}
 		if w.stopped {

@@ -5,23 +5,22 @@ import "testing"
 type rule string
 
 const (
-	ownerConfirms          rule = "the owner confirms a list before it binds"
-	oldRightsEndFirst      rule = "rights from older lists end first"
-	dropUnbinds            rule = "a dropped copy is unbound"
-	allCopiesPledge        rule = "all copies pledge"
-	leaseCountsFromTicket  rule = "the lease counts from the ticket"
-	targetWaits            rule = "the target waits for its last pledge"
-	leaderWaits            rule = "the leader waits for its last grant"
-	pledgeIsForOneEpoch    rule = "a pledge is for one epoch"
-	sealIsOfThisPromotion  rule = "the seal is of this promotion"
-	sealIsDurable          rule = "the seal is durable"
-	startCountsAsPledge    rule = "a start counts as a pledge"
-	savedListEndsFirst     rule = "the saved list is replaced first"
-	restoreUnbinds         rule = "a restore unbinds"
-	membersUseGroupsList   rule = "members use the group's list"
-	membersConfirmToo      rule = "the rights of members count in a confirmation"
-	withdrawalIsConfirmed  rule = "the withdrawal of a list is confirmed"
-	olderSealProvesNothing rule = "an older host's seal ends no pledge"
+	ownerConfirms         rule = "the owner confirms a list before it binds"
+	oldRightsEndFirst     rule = "rights from older lists end first"
+	dropUnbinds           rule = "a dropped copy is unbound"
+	allCopiesPledge       rule = "all copies pledge"
+	leaseCountsFromTicket rule = "the lease counts from the ticket"
+	targetWaits           rule = "the target waits for its last pledge"
+	leaderWaits           rule = "the leader waits for its last grant"
+	pledgeIsForOneEpoch   rule = "a pledge is for one epoch"
+	sealIsOfThisPromotion rule = "the seal is of this promotion"
+	sealIsDurable         rule = "the seal is durable"
+	startCountsAsPledge   rule = "a start counts as a pledge"
+	savedListEndsFirst    rule = "the saved list is replaced first"
+	restoreUnbinds        rule = "a restore unbinds"
+	membersUseGroupsList  rule = "members use the group's list"
+	membersConfirmToo     rule = "the rights of members count in a confirmation"
+	withdrawalIsConfirmed rule = "the withdrawal of a list is confirmed"
 )
 
 // search returns whether the former owner can write after a failover, and how many worlds follow a failover.
@@ -57,9 +56,9 @@ func TestPledges(t *testing.T) {
 		"restarts":                {scope{copies: 1, changes: 2, restarts: true}, []rule{sealIsDurable, startCountsAsPledge, savedListEndsFirst}},
 		"restore":                 {scope{copies: 1, changes: 3, restore: true}, []rule{restoreUnbinds}},
 		"group":                   {scope{copies: 1, changes: 2, members: 1}, []rule{membersUseGroupsList, membersConfirmToo}},
-		"older host":              {scope{copies: 1, changes: 2, olderHosts: true}, []rule{withdrawalIsConfirmed, olderSealProvesNothing}},
+		"withdrawal":              {scope{copies: 1, changes: 2, withdraws: true}, []rule{withdrawalIsConfirmed}},
 		"two copies, two changes": {scope: scope{copies: 2, changes: 2}},
-		"all faults together":     {scope: scope{copies: 1, changes: 1, cancel: true, restarts: true, restore: true, olderHosts: true}},
+		"all faults together":     {scope: scope{copies: 1, changes: 1, cancel: true, restarts: true, restore: true, withdraws: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.needs == nil && testing.Short() {

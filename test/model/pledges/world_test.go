@@ -30,7 +30,7 @@ type ticket struct {
 
 type copyHost struct {
 	follows, mark, acked int8 // epochs: of its assignment, which is 0 if sealed; of its dataset; of its seal
-	pledged, older       bool
+	pledged              bool
 	question, answer     ticket // on their way
 	held                 ticket // by the owner
 }
@@ -51,9 +51,9 @@ type world struct {
 
 // scope says what may happen.
 type scope struct {
-	copies, members                       int
-	changes                               int8
-	cancel, restarts, restore, olderHosts bool
+	copies, members                      int
+	changes                              int8
+	cancel, restarts, restore, withdraws bool
 }
 
 // stepper yields the worlds that follow w, if one rule is left out.
@@ -105,7 +105,7 @@ func (s stepper) leader() {
 			}
 		})
 	}
-	s.step(mayChange && s.olderHosts, func(n *world) {
+	s.step(mayChange && s.withdraws, func(n *world) {
 		n.logged.list, n.plain = list{version: w.logged.version + 1, withdrawn: true}, !s.has(withdrawalIsConfirmed)
 	})
 	s.step(mayChange && s.restore, func(n *world) {
@@ -160,11 +160,10 @@ func (s stepper) copyHost(i int) {
 	step(w.target != 1<<i, func(n *copyHost) { n.follows, n.mark = w.logged.epoch, w.logged.epoch })
 	step(w.rights[0].copies&(1<<i) != 0, func(n *copyHost) { n.question = ticket{w.rights[0].epoch, true} })
 	willing := (c.follows == c.question.epoch || !s.has(pledgeIsForOneEpoch)) && (c.mark == c.follows || !s.has(sealIsDurable))
-	step(c.question.epoch != 0 && c.follows != 0 && !c.older && willing, func(n *copyHost) { n.answer, n.question, n.pledged = c.question, ticket{}, true })
+	step(c.question.epoch != 0 && c.follows != 0 && willing, func(n *copyHost) { n.answer, n.question, n.pledged = c.question, ticket{}, true })
 	step(c.answer.epoch != 0, func(n *copyHost) {
 		n.held, n.answer = ticket{c.answer.epoch, c.answer.runs || !s.has(leaseCountsFromTicket)}, ticket{}
 	})
-	step(c.follows == 0 && (!c.pledged || !s.has(targetWaits)) && (!c.older || !s.has(olderSealProvesNothing)), func(n *copyHost) { n.acked = c.mark - 1 })
+	step(c.follows == 0 && (!c.pledged || !s.has(targetWaits)), func(n *copyHost) { n.acked = c.mark - 1 })
 	step(s.restarts, func(n *copyHost) { n.follows, n.pledged = 1, s.has(startCountsAsPledge) })
-	step(s.olderHosts, func(n *copyHost) { n.older, n.pledged = true, false })
 }
