@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 	"tarn/zfs"
 )
 
@@ -219,10 +218,6 @@ func (w *world) purgeOrphans(args []string) error {
 }
 
 func (w *world) unmanageCopy(args []string) error {
-	isSource := w.oracle.share(args[0]).GetFencing().GetRecoveringFrom() == w.replicaNamed(args).GetId()
-	if isSource && w.oracle.log.CommandVersion() < raftfsm.Version14 { // such a cluster does not refuse it
-		return errUntrue
-	}
 	for _, member := range w.oracle.membersOf(w.oracle.share(args[0])) {
 		w.oracle.orders.give(unmanageReplica, w.oracle.replicaIn(member, w.place(args[1])).GetId())
 	}

@@ -9,14 +9,11 @@ import (
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 // denials has the access rules by their clients. No client is allowed twice.
 type denials struct {
 	allowed, denied map[string]allowance
-	// unawaited has, for each denial that is done, the replicas that it did not have to wait for.
-	unawaited map[string][]string
 	// closed is the dataset of a member that was to have no clients.
 	closed string
 }
@@ -30,7 +27,7 @@ type allowance struct {
 const groupsClient = "198.51.100.200"
 
 func newDenials() denials {
-	return denials{map[string]allowance{}, map[string]allowance{}, map[string][]string{}, ""}
+	return denials{map[string]allowance{}, map[string]allowance{}, ""}
 }
 
 func (d denials) deny(client string) {
@@ -49,12 +46,8 @@ func (o *oracle) checkDenials() {
 		if pending || o.log.Index() < rule.GetRevision() || voided && !o.voidedLog.met {
 			continue
 		}
-		if _, noted := o.denials.unawaited[client]; !noted {
-			o.denials.unawaited[client] = o.replicasThatOldNodesSkip(rule.GetShareId())
-		}
 		for _, m := range slices.Concat(o.mounts, o.givenBack) {
-			excused := o.isExcused(m) || slices.Contains(o.denials.unawaited[client], m.replica)
-			if !excused && strings.Contains(m.machine.host.clientsOf(m.path), client) {
+			if !o.isExcused(m) && strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(deniedStaysOut, "%s reads %s on %s", client, o.nameOf(m.share), m.machine.name)
 			}
 		}
@@ -98,22 +91,6 @@ func (o *oracle) checkClosedMember() {
 			o.w.broken(deniedStaysOut, "the group's client reads %s on %s", m.dataset, m.machine.name)
 		}
 	}
-}
-
-// replicasThatOldNodesSkip returns the replicas for which a denial does not wait while an old node remains, as
-// docs/reference/compatibility.md says.
-func (o *oracle) replicasThatOldNodesSkip(shareID string) (ids []string) {
-	share, _ := o.log.Share(shareID)
-	version := o.log.CommandVersion()
-	for _, r := range o.log.ReplicasOfShare(shareID) {
-		isOwner, status := r.GetId() == share.GetFencing().GetOwnerReplicaId(), r.GetStatus()
-		isNew := status == tarnv1.Status_STATUS_CREATING || status == tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT
-		before14 := isOwner && (isNew || raftfsm.IsGoing(r)) || raftfsm.Managing(status) || raftfsm.Unmanaging(status) || r.GetRemovalCheck() != nil
-		if isNew && version < raftfsm.Version13 || before14 && version < raftfsm.Version14 {
-			ids = append(ids, r.GetId())
-		}
-	}
-	return ids
 }
 
 // clientsOf returns the JSON of the clients to which a host exports a path.

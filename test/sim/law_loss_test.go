@@ -95,7 +95,7 @@ func (o *oracle) checkNoLossAfterShutdown(s *tarnv1.Share) {
 	loss, heir := s.GetLosses()[len(s.GetLosses())-1], o.hostOf(o.ownerOf(s))
 	former, _ := o.log.Replica(loss.GetReplicaId())
 	last, was := o.shutdowns[o.hostOf(former)]
-	untouched := was && last.boots == o.hostOf(former).boots && last.agents[heir] == heir.host.process && o.w.cluster.OldNode == ""
+	untouched := was && last.boots == o.hostOf(former).boots && last.agents[heir] == heir.host.process
 	if untouched && last.epochs[s.GetId()] == loss.GetReport().GetEpochFrom() && len(loss.GetReport().GetLostSnapshots()) == 0 {
 		o.w.broken(lossIsAsStated, "%s is said to have lost writes after a clean shutdown", s.GetName())
 	}
@@ -172,8 +172,7 @@ func (o *oracle) checkLossesStay() {
 	for s := range o.log.Shares() {
 		l := o.ledgerOf(s.GetId())
 		for _, loss := range l.lost {
-			// The loss of a discarded log is stated from command version 14 on. Before that only a problem has it.
-			unknown := loss.unknown || (loss.unchecked || o.voidedLog != nil && o.w.cluster.OldNode != "") && !o.isSettling
+			unknown := loss.unknown || loss.unchecked && !o.isSettling
 			if loss.settled || o.isReverted(s.GetId(), loss.last) || unknown || l.head.includes(loss.last) || l.writer.epoch != s.GetFencing().GetEpoch() {
 				continue
 			}

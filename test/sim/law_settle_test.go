@@ -223,9 +223,7 @@ func (o *oracle) checkShareSettled(s *tarnv1.Share) error {
 		return fmt.Errorf("the former owner of %s has not shown whether it has other writes", s.GetName())
 	}
 	for _, r := range o.log.ReplicasOfShare(s.GetId()) {
-		// Before command version 13, a recovery gives the copy of an unknown member the default RPO.
-		mayRest := o.w.cluster.OldNode != "" && r.GetOffsite().GetRpo().AsDuration() > settlingTime
-		if !mayRest && o.versionIn(o.hostOf(r), datasetName(r)) != o.ledgerOf(s.GetId()).head {
+		if o.versionIn(o.hostOf(r), datasetName(r)) != o.ledgerOf(s.GetId()).head {
 			return fmt.Errorf("the copy of %s on %s does not catch up", s.GetName(), o.hostOf(r).name)
 		}
 	}

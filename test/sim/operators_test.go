@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 // failoverLimit is the tarn:auto_failover of the shares that have it.
@@ -83,9 +82,6 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 	}
 	share, _ := w.oracle.log.Share(r.GetShareId())
 	isSource := share.GetFencing().GetRecoveringFrom() == r.GetId()
-	if isSource && w.oracle.log.CommandVersion() < raftfsm.Version13 { // such a cluster does not refuse it
-		return errUntrue
-	}
 	w.oracle.checkHistory() // since the last look, a full owner may have shed the states that this copy has
 	for _, member := range w.oracle.membersOf(share) {
 		w.oracle.orderDeletion(deleteReplica, w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
