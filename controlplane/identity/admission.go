@@ -24,38 +24,9 @@ type Limits struct {
 	Known int
 	// Patience is how long a connection may stay anonymous before it is closed. Default 30 s.
 	Patience time.Duration
-
-	// Strangers is the former name of Anonymous, and overrides it if the caller sets it.
-	//
-	// Deprecated: Use Anonymous.
-	Strangers int
-	// StrangersPerHost is the former name of AnonymousPerHost, and overrides it if the caller sets it.
-	//
-	// Deprecated: Use AnonymousPerHost.
-	StrangersPerHost int
-
-	// presetStrangers and presetStrangersPerHost are the values that presetLimits gave the
-	// deprecated fields. A field that differs from its preset was set by the caller.
-	presetStrangers, presetStrangersPerHost int
-}
-
-// presetLimits returns Limits that have each value under both of its names, so that a caller may
-// read or change either field.
-func presetLimits(anonymous, perHost int, patience time.Duration) Limits {
-	return Limits{
-		Anonymous: anonymous, Strangers: anonymous, presetStrangers: anonymous,
-		AnonymousPerHost: perHost, StrangersPerHost: perHost, presetStrangersPerHost: perHost,
-		Patience: patience,
-	}
 }
 
 func (l Limits) withDefaults() Limits {
-	if l.Strangers != l.presetStrangers {
-		l.Anonymous = l.Strangers
-	}
-	if l.StrangersPerHost != l.presetStrangersPerHost {
-		l.AnonymousPerHost = l.StrangersPerHost
-	}
 	for _, d := range []struct {
 		field *int
 		value int
@@ -204,11 +175,11 @@ func Claim(ctx context.Context, id string) error {
 }
 
 // GossipLimits returns the limits for a gossip port, whose connections last for one exchange.
-func GossipLimits() Limits { return presetLimits(512, 64, 0) }
+func GossipLimits() Limits { return Limits{Anonymous: 512, AnonymousPerHost: 64} }
 
 // AdminLimits returns the limits for an admin port. Monitoring systems keep their connections open,
 // and these stay anonymous because the port reads no certificates.
-func AdminLimits() Limits { return presetLimits(128, 32, 24*time.Hour) }
+func AdminLimits() Limits { return Limits{Anonymous: 128, AnonymousPerHost: 32, Patience: 24 * time.Hour} }
 
 func (a *Admission) enter(conn net.Conn) *admittedConn {
 	host, _, err := net.SplitHostPort(conn.RemoteAddr().String())

@@ -22,7 +22,6 @@ type Material struct {
 	mu     sync.Mutex
 	stamp  [4]fileStamp
 	loaded *loaded
-	err    error
 }
 
 type loaded struct {
@@ -42,9 +41,8 @@ type fileStamp struct {
 // left to the peer.
 func LoadMaterial(dir string) (*Material, error) {
 	m := &Material{dir: dir}
-	m.current()
-	if m.loaded == nil {
-		return nil, fmt.Errorf("load identity from %s: %w", dir, m.err)
+	if err := m.reload(); err != nil {
+		return nil, fmt.Errorf("load identity from %s: %w", dir, err)
 	}
 	return m, nil
 }
@@ -70,20 +68,24 @@ func (m *Material) CAPEM() []byte { return m.current().caPEM }
 func (m *Material) current() *loaded {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	_ = m.reload() // the files that were loaded before stay in use
+	return m.loaded
+}
+
+// reload loads the files if they have changed.
+func (m *Material) reload() error {
 	stamp, err := stampFiles(m.dir)
 	if err != nil {
-		m.err = err
-		return m.loaded
+		return err
 	}
 	if m.loaded != nil && stamp == m.stamp {
-		return m.loaded
+		return nil
 	}
 	next, err := loadDir(m.dir)
-	m.err = err
 	if err == nil {
 		m.loaded, m.stamp = next, stamp
 	}
-	return m.loaded
+	return err
 }
 
 // stampFiles returns the size and modification time of each identity file. A missing file gets a zero
