@@ -185,32 +185,12 @@ func TestRepeatsUnknownOutcomesWithTheSameID(t *testing.T) {
 	}
 }
 
-// What was perhaps done already is not asked for again where the second answer would
-// be another one than the first.
-func TestUnknownOutcomesOfWhatCannotBeDoneTwice(t *testing.T) {
-	unknown := connect.NewError(connect.CodeUnavailable, errors.New("outcome unknown"))
-	gone := connect.NewError(connect.CodeNotFound, errors.New("no such share"))
+func TestRepeatsAChangeThatReachedNobody(t *testing.T) {
 	c := newCluster(t)
-	n := c.node(func(call int) error { return []error{unknown, gone}[min(call-1, 1)] })
-	shares := c.client(client.Config{Addresses: []string{n.addr}}).Shares
-	if _, err := shares.DeleteShare(t.Context(), &tarnv1.DeleteShareRequest{Id: "x"}); err != nil || len(n.seen()) != 2 {
-		t.Errorf("a share that was deleted at the first attempt: %v after %d", err, len(n.seen()))
-	}
-	if _, err := shares.DeleteShare(t.Context(), &tarnv1.DeleteShareRequest{Id: "x"}); connect.CodeOf(err) != connect.CodeNotFound {
-		t.Errorf("a share that there never was: %v", err)
-	}
-
-	n = c.node(func(int) error { return unknown })
-	shares = c.client(client.Config{Addresses: []string{n.addr}, Patience: time.Second}).Shares
-	_, err := shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: "x", Revision: 7})
-	if connect.CodeOf(err) != connect.CodeUnavailable || len(n.seen()) != 1 {
-		t.Errorf("a change of revision 7: %v after %d", err, len(n.seen()))
-	}
-
 	dead := c.node(ok)
 	dead.server.Close()
 	alive := c.node(ok)
-	shares = c.client(client.Config{Addresses: []string{dead.addr, alive.addr}}).Shares
+	shares := c.client(client.Config{Addresses: []string{dead.addr, alive.addr}}).Shares
 	if _, err := shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: "x", Revision: 7}); err != nil {
 		t.Errorf("a change that had reached nobody: %v", err)
 	}
@@ -389,8 +369,8 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// A cluster that has said that it keeps keys is asked again under the same one, also for
-// a change that names its revision; what it refuses then is what it did.
+// A cluster is asked again under the same key, also for a change that names its revision;
+// what it refuses then is what it did.
 func TestRepeatsUnderItsKey(t *testing.T) {
 	unknown := connect.NewError(connect.CodeUnavailable, errors.New("outcome unknown"))
 	gone := connect.NewError(connect.CodeNotFound, errors.New("no such share"))
@@ -403,7 +383,6 @@ func TestRepeatsUnderItsKey(t *testing.T) {
 		mu.Lock()
 		keys = append(keys, r.Header.Get(client.KeyHeader))
 		mu.Unlock()
-		w.Header().Set(client.KeepsKeysHeader, "yes")
 		whole.ServeHTTP(w, r)
 	})
 	shares := c.client(client.Config{Addresses: []string{n.addr}}).Shares

@@ -13,7 +13,7 @@ func TestNodesAreKeptForTheSameAddresses(t *testing.T) {
 	f := &follower{cfg: cfg, nodes: newNodes([]string{"a:1"})}
 	for _, step := range []struct{ said, configured, want string }{
 		{"a:1 b:1 c:1", "a:1", "a:1 b:1 c:1"},
-		{"", "a:1", "a:1 b:1 c:1"}, // a follower, or an older leader
+		{"", "a:1", "a:1 b:1 c:1"}, // a follower
 		{"c:1 rubbish [::1]:1", "a:1", "a:1 c:1 [::1]:1"},
 		{"", "other:1", "other:1"},
 	} {

@@ -23,7 +23,7 @@ func (c *Client) KeepConnected(ctx context.Context) {
 	}
 }
 
-// standbyPath names no method. Nodes of any version refuse it without logging it, and close a connection whose
+// standbyPath names no method. Nodes refuse it without logging it, and close a connection whose
 // certificate is about to expire, as they do for a call.
 const standbyPath = "/" + tarnv1connect.AgentServiceName + "/Standby"
 

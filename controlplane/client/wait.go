@@ -86,11 +86,11 @@ func (c *Client) WaitForPromotion(ctx context.Context, begun *tarnv1.PromoteRepl
 	return op, err
 }
 
-// Promotion returns the promotion opID of replica r. A cluster that has an older node, or had one when the promotion
-// began, has no record of it; it is then derived from the share.
+// Promotion returns the promotion opID of replica r. If the cluster has no record of it, as of one that an early
+// release began, it is derived from the share.
 func (c *Client) Promotion(ctx context.Context, r *tarnv1.Replica, opID string) (*tarnv1.Promotion, error) {
 	op, err := c.Replicas.GetPromotion(ctx, &tarnv1.GetPromotionRequest{OpId: opID, ShareId: r.GetShareId()})
-	if code := connect.CodeOf(err); code != connect.CodeUnimplemented && code != connect.CodeNotFound {
+	if connect.CodeOf(err) != connect.CodeNotFound {
 		return op, err
 	}
 	share, err := c.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})

@@ -1,6 +1,6 @@
 // Package promotion derives the course of a promotion from a share's fencing state. The state machine
-// records it with each change, so other results need a new command version. The command line derives it
-// itself from the answers of an older node.
+// records it with each change, so other results need a new command version. The client derives it
+// itself for a promotion without a record.
 package promotion
 
 import (
