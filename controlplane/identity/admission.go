@@ -179,7 +179,9 @@ func GossipLimits() Limits { return Limits{Anonymous: 512, AnonymousPerHost: 64}
 
 // AdminLimits returns the limits for an admin port. Monitoring systems keep their connections open,
 // and these stay anonymous because the port reads no certificates.
-func AdminLimits() Limits { return Limits{Anonymous: 128, AnonymousPerHost: 32, Patience: 24 * time.Hour} }
+func AdminLimits() Limits {
+	return Limits{Anonymous: 128, AnonymousPerHost: 32, Patience: 24 * time.Hour}
+}
 
 func (a *Admission) enter(conn net.Conn) *admittedConn {
 	host, _, err := net.SplitHostPort(conn.RemoteAddr().String())
