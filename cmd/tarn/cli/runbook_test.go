@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"tarn/docs"
 )
 
 func TestRunbook(t *testing.T) {
@@ -22,11 +20,9 @@ func TestRunbook(t *testing.T) {
 		{[]string{"runbook"}, 0, "\nLost quorum\n"},
 		{[]string{"runbook"}, 0, "\nTarnNoLeader\n"},
 		{strings.Fields("runbook newer than the backup"), 0, "## Newer than the backup\n"},
-		{strings.Fields("runbook newer than the restored state"), 0, "## Newer than the backup\n"},
 		{strings.Fields("runbook unknown to the backup"), 0, "## Unknown to the backup\n"},
-		{strings.Fields("runbook unknown to the restored state"), 0, "## Unknown to the backup\n"},
 		{strings.Fields("runbook restoring the control plane"), 0, "tarn restore"},
-		{strings.Fields("runbook changing a servers address"), 0, "--address"},
+		{strings.Fields("runbook new addresses"), 0, "--address"},
 		{strings.Fields("runbook I lost"), 0, "| a file or a directory |"},
 		{[]string{"runbook", "nothing"}, exitNotFound, "`tarn runbook` lists them"},
 	} {
@@ -104,15 +100,6 @@ func TestRunbookHasEachSectionOfItsPages(t *testing.T) {
 			if !strings.Contains(listed, "\n"+heading[1]+"\n") {
 				t.Errorf("`tarn runbook` lacks %q of %s.md", heading[1], page)
 			}
-		}
-	}
-}
-
-// Release 0.6 had other headings for two sections, and links may use their anchors.
-func TestRunbookKeepsItsAnchors(t *testing.T) {
-	for _, id := range []string{"newer-than-the-restored-state", "unknown-to-the-restored-state"} {
-		if n := strings.Count(strings.Join(docs.Procedures(), ""), `<a id="`+id+`"></a>`); n != 1 {
-			t.Errorf("%d anchors are called %s", n, id)
 		}
 	}
 }

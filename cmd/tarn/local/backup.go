@@ -159,7 +159,8 @@ func stateFailure(path string, err error) error {
 	case errors.Is(err, backup.ErrDamaged):
 		return command.Fail(command.ExitRefused, "%s: %w", path, err).Next("take an older control-plane backup; `tarn operator snapshot inspect` checks it")
 	case errors.Is(err, controlplane.ErrClusterRuns):
-		return command.Fail(command.ExitRefused, "%w", err).Next("`tarn runbook restore` has the procedure")
+		return command.Fail(command.ExitRefused, "%w", err).
+			Next("`tarn runbook restoring the control plane` has the procedure")
 	}
 	return err
 }
