@@ -31,6 +31,8 @@ type app struct {
 	key string
 	// keyMinted means that the user has not given that flag.
 	keyMinted bool
+	// reason is the value of --reason, for the audit log.
+	reason string
 	// held finds the unresponsive host that delays the command.
 	held blockingHost
 	// staleAfter is client.Config.StaleAfter. It is set for commands that only read.

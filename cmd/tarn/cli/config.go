@@ -125,7 +125,7 @@ func dialConfigured(a *app) (*client.Client, error) {
 		TLS:        a.endpoint.tls,
 		Dial:       a.network,
 		Project:    project,
-		Reason:     a.Because,
+		Reason:     a.reason,
 		Reach:      command.ConnectTimeout,
 		StaleAfter: a.staleAfter,
 		Logger:     a.Logger(),
@@ -166,6 +166,7 @@ func (a *app) tokenClient(token identity.Token, project string) (*client.Client,
 func (a *app) bearerClient(trust *tls.Config, token, project string) (*client.Client, error) {
 	return client.New(client.Config{
 		Addresses: a.endpoint.addresses, NodesFile: a.nodesFile(), TLS: trust, Dial: a.network, Token: token,
-		Project: project, Reason: a.Because, Reach: command.ConnectTimeout, StaleAfter: a.staleAfter, Logger: a.Logger(), Warn: a.Warn,
+		Project: project, Reason: a.reason, Reach: command.ConnectTimeout, StaleAfter: a.staleAfter,
+		Logger: a.Logger(), Warn: a.Warn,
 	})
 }

@@ -26,9 +26,6 @@ func (a *app) checkFlags(args []string) error {
 }
 
 func (a *app) warnOfIneffective(flag *kong.Flag) {
-	if flag.Tag.Has("audit") && a.Because != "" && a.Because != flag.Target.String() {
-		a.Warn("the reason is given twice; the audit log gets that of --because")
-	}
 	if other := flag.Tag.Get("with"); other != "" && !a.isOn(other) {
 		a.warnOfUnused(flag.Name, "--"+other)
 	}

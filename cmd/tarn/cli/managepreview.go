@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"strings"
 
-	"connectrpc.com/connect"
-
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/workflow"
 	"tarn/internal/hostpool"
@@ -93,9 +91,6 @@ func (a *app) printPreview(p *tarnv1.ManagePreview, err error) error {
 // check is the dry run of a replica with a new dataset.
 func (c *replicaCreate) check(ctx context.Context, a *app, req *tarnv1.CreateReplicaRequest) error {
 	_, err := a.api.Replicas.CheckReplica(ctx, req)
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return usage("with a control plane before 0.9, --dry-run needs --into with a dataset that exists")
-	}
 	if err == nil {
 		a.PrintResult(req.GetShareId(), "%s can get that replica; nothing was changed", command.Printable(c.Share))
 	}
@@ -104,7 +99,7 @@ func (c *replicaCreate) check(ctx context.Context, a *app, req *tarnv1.CreateRep
 
 func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) error {
 	p, err := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{
-		ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.FromDataset, MaxWait: c.wait(),
+		ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.existing, MaxWait: c.wait(),
 	})
 	return a.printPreview(p, err)
 }
@@ -116,10 +111,10 @@ func (c *replicaCreate) findExisting(ctx context.Context, a *app, shareID string
 	}
 	s, err := a.share(ctx, shareID)
 	switch {
-	case err != nil || c.FromDataset != "":
+	case err != nil:
 		return err
 	case c.Into != "" && c.DryRun:
-		c.FromDataset, c.Into = c.Into, ""
+		c.existing, c.Into = c.Into, ""
 		return nil
 	case c.Into == "" && !s.GetInPlace():
 		a.warnOfUnused("max-wait", "--into")
@@ -132,7 +127,7 @@ func (c *replicaCreate) findExisting(ctx context.Context, a *app, shareID string
 		return err
 	}
 	named := c.Into != ""
-	c.OnlyHost, c.FromDataset, c.Into = p.GetHost(), p.GetDataset(), ""
+	c.OnlyHost, c.existing, c.Into = p.GetHost(), p.GetDataset(), ""
 	return a.confirmContinuing(ctx, p.GetDataset(), hostpool.Host(p.GetHost()), c.Yes || c.DryRun || named)
 }
 
@@ -142,8 +137,8 @@ func (c *replicaCreate) isRepeated(ctx context.Context, a *app) bool {
 		return false
 	}
 	old, err := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: c.ID})
-	if found := old.GetManagedFrom(); found != "" && c.FromDataset == "" && cmp.Or(c.Into, found) == found {
-		c.OnlyHost, c.FromDataset, c.Into = cmp.Or(c.OnlyHost, old.GetHost()), found, ""
+	if found := old.GetManagedFrom(); found != "" && cmp.Or(c.Into, found) == found {
+		c.OnlyHost, c.existing, c.Into = cmp.Or(c.OnlyHost, old.GetHost()), found, ""
 	}
 	return err == nil
 }

@@ -39,7 +39,7 @@ func (s switchover) owner() *tarnv1.Replica { return s.all[max(0, slices.IndexFu
 
 // Run prints the plan of a promotion, starts it, and waits until the share is served by its former copy.
 func (c *promoteCmd) Run(ctx context.Context, a *app, _ *client.Client) error {
-	if c.Reason = cmp.Or(c.Reason, a.Because); c.Force && c.Reason == "" {
+	if c.Force && c.Reason == "" {
 		return usage("--force needs --reason").next("say why with --reason WHY")
 	}
 	if node := anyNode(ctx, a.api); node.GetOther().GetSilent() && node.GetWaitsFor() != "" {

@@ -9,15 +9,24 @@ import (
 	"github.com/alecthomas/kong"
 )
 
+// reasonFlag is the model of the flag that addReasonFlags adds.
+type reasonFlag struct {
+	Reason string `help:"Reason for the command, which is recorded in the audit log." placeholder:"TEXT"`
+}
+
 // addReasonFlags gives the flag --reason to each command that has none of its own.
 func addReasonFlags(k *kong.Kong) error {
-	because := k.Model.Flags[slices.IndexFunc(k.Model.Flags, func(f *kong.Flag) bool { return f.Name == "because" })]
+	parser, err := kong.New(new(reasonFlag), kong.NoDefaultHelp())
+	if err != nil {
+		return err
+	}
+	model := parser.Model.Flags[0]
 	for _, node := range k.Model.Leaves(false) {
 		if slices.ContainsFunc(slices.Concat(node.AllFlags(false)...), func(f *kong.Flag) bool { return f.Name == "reason" }) {
 			continue
 		}
-		flag, value := *because, *because.Value
-		flag.Value, value.Flag, value.Name, value.Target = &value, &flag, "reason", reflect.ValueOf(new(string)).Elem()
+		flag, value := *model, *model.Value
+		flag.Value, value.Flag, value.Target = &value, &flag, reflect.ValueOf(new(string)).Elem()
 		flag.Hidden = onlyReads(node)
 		node.Flags = append(node.Flags, &flag)
 	}

@@ -61,8 +61,8 @@ func TestRepeatedCreationNamesTheSameDataset(t *testing.T) {
 	a := &app{api: &client.Client{Replicas: adoptedCopy{}}}
 	for into, want := range map[string]string{"": "tank/srv", "tank/srv": "tank/srv", "tank/other": ""} {
 		c := &replicaCreate{ID: "again", Into: into}
-		if err := c.findExisting(t.Context(), a, "srv"); err != nil || c.FromDataset != want {
-			t.Errorf("with --into %q it adopts %q, %v", into, c.FromDataset, err)
+		if err := c.findExisting(t.Context(), a, "srv"); err != nil || c.existing != want {
+			t.Errorf("with --into %q it adopts %q, %v", into, c.existing, err)
 		}
 	}
 }

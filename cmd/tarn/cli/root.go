@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/alecthomas/kong"
 
@@ -142,7 +141,7 @@ func run(ctx context.Context, args []string, a *app) int {
 // execute runs the parsed command, and returns its exit code.
 func (a *app) execute(ctx context.Context) int {
 	parsed := a.parsed
-	a.Because = strings.Join(strings.FieldsFunc(cmp.Or(a.Because, givenReason(parsed)), unicode.IsControl), " ") // it is sent in an HTTP header
+	a.reason = givenReason(parsed)
 	a.key, a.keyMinted = mintKey(parsed)
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
 		a.staleAfter = command.LeaderPatience

@@ -16,7 +16,6 @@ type Globals struct {
 	Config  string `help:"Client configuration (client.toml)." env:"TARN_CONFIG" placeholder:"FILE"`
 	Project string `help:"Project to work in; operators only." env:"TARN_PROJECT" placeholder:"ID"`
 	Output  string `short:"o" help:"Output format: ${enum}." enum:"table,json,yaml" default:"table"`
-	Because string `hidden:"" audit:"" help:"Reason for the command, which is recorded in the audit log." placeholder:"TEXT"`
 	Quiet   bool   `short:"q" help:"Print ids only."`
 	Verbose bool   `short:"v" help:"Log each call's attempts to stderr."`
 }
