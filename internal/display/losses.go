@@ -17,7 +17,7 @@ func Loss(l *tarnv1.Loss) string {
 	if l.GetDiscarded() {
 		text += " under a takeover that was discarded"
 	}
-	if worst := l.GetReport().GetMember(); worst != "" && len(l.GetMembers()) == 0 { // older nodes list no members
+	if worst := l.GetReport().GetMember(); worst != "" && len(l.GetMembers()) == 0 { // they may have left the group
 		text += fmt.Sprintf(" in the member %q", worst)
 	}
 	if off := OffInstant(l.GetReport()); off != "" {

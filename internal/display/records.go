@@ -190,7 +190,7 @@ var servingCauses = map[tarnv1.ServingCause]string{
 }
 
 // Severity rates a cluster status; it is unspecified if all is well. It also checks the counters,
-// because nodes of older versions report no severities.
+// because not all that they count is a critical problem of its own.
 func Severity(s *tarnv1.ClusterStatus) tarnv1.Severity {
 	planned := slices.ContainsFunc(s.GetProblemCounts(), func(c *tarnv1.ProblemCount) bool {
 		return c.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_MAINTENANCE && c.GetCount() > 0

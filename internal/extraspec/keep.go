@@ -82,7 +82,7 @@ func HasAnyPrefix(name string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// KeepsNames reports whether a policy has a rule keep:PREFIX, which builds before command version 14 do not know.
+// KeepsNames reports whether a policy has a rule keep:PREFIX.
 func KeepsNames(policy string) bool {
 	return strings.Contains(policy, keepWord+":") && len(storedKeep(policy).Prefixes) > 0
 }
@@ -116,8 +116,7 @@ func storedKeep(text string) KeepPolicy {
 // Shorter reports whether the policy next may remove a snapshot that old keeps.
 func Shorter(old, next string) bool { return storedKeep(old).beyond(storedKeep(next)).Message() != nil }
 
-// Keep returns the retention policy of a replica, with the parts of its former policies that keep more. An
-// agent that does not know their ends goes on keeping those states.
+// Keep returns the retention policy of a replica, with the parts of its former policies that keep more.
 func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
 	p := storedKeep(KeepText(share, r))
 	m := p.Message()

@@ -116,7 +116,7 @@ func verifyKept(ctx context.Context, api *client.Client, first uint64) (int, err
 			return 0, err
 		}
 		if len(page.GetLinks()) == 0 {
-			break // No older records are retained, or the node's version does not retain any.
+			break // No older records are retained.
 		}
 		records, links = append(records, page.GetRecords()...), append(links, page.GetLinks()...)
 		if req.AfterSeq = page.GetNextAfterSeq(); req.GetAfterSeq() == 0 {

@@ -286,7 +286,7 @@ func (a *app) warnOfForgotten(ctx context.Context, id, name string) (n int, _ er
 	return n, nil
 }
 
-// remove removes a host without replicas. It attests only if the cluster asks for that, which an older one never does.
+// remove removes a host without replicas. It attests only if the cluster asks for that.
 func (c *hostRemove) remove(ctx context.Context, api *client.Client, id string) error {
 	_, err := api.Hosts.RemoveHost(ctx, &tarnv1.GetRequest{Id: id})
 	refusal, _ := client.Detail[*tarnv1.Refusal](err)

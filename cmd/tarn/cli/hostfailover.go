@@ -45,9 +45,7 @@ func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) erro
 	if h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.Host}); h.GetCapabilities()["writable_replication"] == "true" {
 		fmt.Fprintln(a.stderr, "writable shares are left out: one with three replicas goes on by itself while two work, and one with a single replica waits for its host")
 	}
-	err := c.failOver(ctx, a, lostPlace{"host", c.Host, func(ctx context.Context, req *tarnv1.FailOverHostRequest) (*tarnv1.FailOverHostResponse, error) {
-		return runWorkflow(ctx, api, api.Hosts.FailOverHost, workflow.FailOverHost, req)
-	}})
+	err := c.failOver(ctx, a, lostPlace{"host", c.Host, api.Hosts.FailOverHost})
 	if c.DryRun && connect.CodeOf(err) == connect.CodeFailedPrecondition { // it is refused, as the command would be
 		if alive, _ := api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: c.Host}); alive != nil && !alive.GetSilent() {
 			return cmp.Or((&failoverPlan{lost: alive}).print(a, false), err)

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/controlplane/workflow"
@@ -44,19 +42,17 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	req := &tarnv1.ReplaceHostRequest{Id: r.Old.GetId(), By: c.By, Force: lost, Reason: c.reason()}
-	_, err = api.Hosts.ReplaceHost(ctx, req)
-	switch {
-	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		err = c.moveAll(ctx, a, r, lost)
-	case err == nil:
-		err = c.awaitReplaced(ctx, a, r, req)
+	if _, err := api.Hosts.ReplaceHost(ctx, req); err != nil {
+		return err
+	}
+	if err := c.awaitReplaced(ctx, a, r, req); err != nil {
+		return err
 	}
 	agreed := false
-	if err == nil && !req.GetForce() {
-		agreed, err = c.confirmKept(ctx, a, r.Old)
-	}
-	if err != nil {
-		return err
+	if !req.GetForce() {
+		if agreed, err = c.confirmKept(ctx, a, r.Old); err != nil {
+			return err
+		}
 	}
 	if err := a.removeNodeOf(ctx, r.Old, true); err != nil {
 		return err
@@ -94,13 +90,11 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 	return lost, err
 }
 
-// plan prints where each replica goes. An older cluster does not say.
+// plan prints where each replica goes.
 func (c *hostReplace) plan(ctx context.Context, a *app, req *tarnv1.ReplaceHostRequest) ([]*tarnv1.PlannedMove, error) {
 	h, err := a.api.Hosts.ReplaceHost(ctx, req)
 	moves := h.GetDrainMoves()
 	switch {
-	case connect.CodeOf(err) == connect.CodeUnimplemented && !c.DryRun:
-		return nil, nil
 	case err != nil:
 		return nil, err
 	case c.DryRun:

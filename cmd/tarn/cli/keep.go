@@ -66,23 +66,17 @@ type historyLoss struct {
 	going, total, replicas int
 	// unknown has the reasons for which replicas are not counted.
 	unknown []string
-	// grace is false while the cluster is too old for a grace period.
-	grace bool
 }
 
 // add counts the loss of a share under policy: that of one replica, or with "" of all that follow the share.
 func (l *historyLoss) add(ctx context.Context, a *app, shareID, policy, replicaID string) {
 	req := &tarnv1.GetShareRetentionRequest{Id: shareID, Keep: &policy, OfShare: replicaID == ""}
 	tried, err := a.api.Shares.GetShareRetention(ctx, req)
-	if err != nil && req.OfShare { // an older node does not know of_share
-		req.OfShare = false
-		tried, err = a.api.Shares.GetShareRetention(ctx, req)
-	}
-	if l.grace = l.grace || tried.GetGrace() != nil; err != nil {
+	if err != nil {
 		l.unknown = append(l.unknown, command.ErrorText(err))
 	}
 	for _, on := range tried.GetReplicas() {
-		if replicaID != on.GetReplicaId() && (replicaID != "" || on.GetKeep() != "") {
+		if replicaID != "" && replicaID != on.GetReplicaId() {
 			continue
 		}
 		if on.GetError() != "" {
@@ -119,7 +113,7 @@ func (l historyLoss) text(now bool) string {
 	switch {
 	case len(lines) == 0:
 		return ""
-	case now || !l.grace:
+	case now:
 		return strings.Join(append(lines, "They are removed at once, and for good."), "\n")
 	}
 	return strings.Join(append(lines, "They stay for one more day, unless space runs short. Until then, the old policy brings them back."), "\n")

@@ -11,8 +11,6 @@ import (
 const (
 	// planPatience is how long the hosts may take for the plan of tarn replicate.
 	planPatience = 5 * time.Minute
-	// releasedMaxWait is the longest max_wait that the nodes of earlier releases accept.
-	releasedMaxWait = 20 * time.Second
 	// waitEvery is the interval between the lines of showWait.
 	waitEvery = 10 * time.Second
 )

@@ -66,9 +66,7 @@ func (a *app) sharesByID(ctx context.Context, ids []string) (map[string]*tarnv1.
 			return all, err
 		}
 		for _, s := range page.GetShares() {
-			if slices.Contains(some, s.GetId()) { // an older node ignores the filter
-				all[s.GetId()] = s
-			}
+			all[s.GetId()] = s
 		}
 	}
 	ids = slices.DeleteFunc(ids, func(id string) bool { return all[id] != nil })

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
-
 	"tarn/cmd/tarn/command"
 	"tarn/internal/extraspec"
 	"tarn/internal/promotion"
@@ -41,26 +39,22 @@ func (c *promoteCmd) plan(ctx context.Context, a *app, s switchover) error {
 	return a.Confirm(ctx, c.Yes, "Writes pause during the switch.")
 }
 
-// check returns the preview of the promotion, or the refusal that it would get. An older node has no preview.
+// check returns the preview of the promotion, or the refusal that it would get.
 func (c *promoteCmd) check(ctx context.Context, a *app, s switchover) (*tarnv1.PromotionPreview, error) {
 	req, err := c.request(s.to.GetId())
 	if err != nil {
 		return nil, err
 	}
-	if _, err := a.api.Replicas.CheckPromotion(ctx, req); connect.CodeOf(err) != connect.CodeUnimplemented && err != nil {
+	if _, err := a.api.Replicas.CheckPromotion(ctx, req); err != nil {
 		return nil, err
-	} else if err != nil && c.DryRun && c.Force {
-		a.Warn("the control plane is older than 0.8, so the dry run does not check limits on the loss")
 	}
 	preview, err := a.api.Replicas.PreviewPromotion(ctx, &tarnv1.GetRequest{Id: s.to.GetId()})
 	obstacle := preview.GetObstacle()
 	if c.Force {
 		obstacle = preview.GetForcedObstacle()
 	}
-	switch op, _ := promotion.Running(s.share.GetFencing()); {
-	case connect.CodeOf(err) == connect.CodeUnimplemented && !c.DryRun:
-		return nil, nil
-	case obstacle != "" && op != c.OpID: // the preview is of a new promotion
+	// The preview is of a new promotion.
+	if op, _ := promotion.Running(s.share.GetFencing()); obstacle != "" && op != c.OpID {
 		return nil, fail(exitRefused, "%s", obstacle).next("`tarn replica list %s` shows its copies", shellWord(nameOf(s.share)))
 	}
 	return preview, err

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -20,7 +19,6 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
-	"tarn/controlplane/recovery"
 	"tarn/internal/display"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -127,15 +125,8 @@ type offsiteRecover struct {
 
 // Run brings the lost shares back.
 func (c *offsiteRecover) Run(ctx context.Context, a *app, _ *client.Client) error {
-	req := &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: c.Shares}
-	err := c.recover(ctx, a, req)
-	if errors.Is(err, errOlderCluster) {
-		return c.recoverNewest(ctx, a, req.GetToHost())
-	}
-	return err
+	return c.recover(ctx, a, &tarnv1.RecoverSharesRequest{FromHost: c.From, Names: c.Shares})
 }
-
-var errOlderCluster = errors.New("a control-plane node or the receiving host has an older release")
 
 // recover prints the plan of a request, starts it, and waits until all is served. Repeating it goes on waiting.
 func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverSharesRequest) error {
@@ -193,8 +184,6 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 		plan, err = a.api.Replicas.RecoverShares(ctx, req)
 		i, patient := slices.IndexFunc(plan.GetShares(), (*tarnv1.RecoveredShare).GetWaits), time.Since(begun) < restorePatience
 		switch code := connect.CodeOf(err); {
-		case code == connect.CodeUnimplemented:
-			return progress{}, fail(exitRefused, "%w", errOlderCluster).next("upgrade tarn on them")
 		case code == connect.CodeFailedPrecondition && patient:
 			return progress{text: command.ErrorText(err), fraction: -1}, nil
 		case code == connect.CodeFailedPrecondition:
@@ -216,8 +205,6 @@ const formerHostsWarning = `The hosts that had these shares have to stay off, re
   on another host at home. Off-site and local copies do not count.
   Either host stops for good as soon as a node answers it.`
 
-const givenUpQuestion = "Their other replicas are given up. Go on only if you have made sure that the hosts which are down are off."
-
 // hasFormerHosts reports whether a recovered share takes the place of one that a silent host may still have.
 func hasFormerHosts(s *tarnv1.RecoveredShare) bool {
 	return len(s.GetRecorded()) == 0 && (len(s.GetGivenUp()) > 0 || s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_FOUND)
@@ -237,7 +224,8 @@ func givenUpHosts(plan *tarnv1.Recovery) (names []string) {
 func (c *recoverFlags) begin(ctx context.Context, a *app, own conf.Config, req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) (*tarnv1.Recovery, error) {
 	question := "Nothing is overwritten."
 	if hosts := givenUpHosts(plan); len(hosts) > 0 {
-		question = givenUpQuestion
+		question = "Their other replicas are given up. " +
+			"Go on only if you have made sure that the hosts which are down are off."
 		a.warnOfLiving(ctx, hosts...)
 	}
 	if slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetNewerCopies()) > 0 }) {
@@ -268,7 +256,7 @@ func treePath(s *tarnv1.RecoveredShare) string {
 
 // incomplete returns the error for a recovery that has not brought all that it was to bring, or nil.
 func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
-	switch cmp.Or(plan.GetVerdict(), recovery.Verdict(plan)) { // a node before 0.8 gives none
+	switch plan.GetVerdict() {
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_COMPLETE:
 		return nil
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OBSTACLE:
@@ -282,12 +270,10 @@ func incomplete(req *tarnv1.RecoverSharesRequest, plan *tarnv1.Recovery) error {
 			next("`tarn recover NAME --from %s` brings one copy back, also beside the active replica", req.GetFromHost())
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED:
 		return fail(exitRefused, "some copies have no description, and may be of lost shares").
-			next("upgrade tarn on that host if it is older, and run the commands above")
+			next("run the commands above")
 	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT:
 		return fail(exitRefused, "a group with tarn:one_instant does not have the members and names of its moment").
 			next("the lines above name them; `tarn recover NAME --from %s --at TIME` gives the tree of that time", req.GetFromHost())
-	case tarnv1.RecoveryVerdict_RECOVERY_VERDICT_DROPPED_SPECS:
-		return fail(exitRefused, "a share comes back without some of its settings").next("the plan above names each, with the remedy")
 	}
 	return fail(exitRefused, "the recovery is not complete").next("a newer tarn says why")
 }

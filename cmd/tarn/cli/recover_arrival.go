@@ -10,8 +10,6 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"tarn/agent/naming"
 	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
@@ -53,9 +51,6 @@ func (a *app) checkArrived(ctx context.Context, host string, plan *tarnv1.Recove
 		for some := range slices.Chunk(expectedStates(s), atOnce) {
 			answer, err := a.api.Replicas.CheckRecovery(ctx, &tarnv1.CheckRecoveryRequest{Host: host, Dataset: s.GetDataset(), Expected: some})
 			switch {
-			case connect.CodeOf(err) == connect.CodeUnimplemented:
-				fmt.Fprintf(a.stderr, "the result was not compared with the plan, since %s\n", errOlderCluster)
-				return nil
 			case err != nil:
 				return fail(exitUnavailable, "the result could not be compared with the plan: %w", err).next("`zfs list -r -t all %s` on %s shows it", shellWord(s.GetDataset()), host)
 			case len(answer.GetMissing()) > 0:

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"tarn/cmd/tarn/command"
-	"tarn/internal/extraspec"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -50,7 +49,6 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	if s.GetLosesEncryption() {
 		fmt.Fprintln(w, "  it is stored UNENCRYPTED there, although its copy or its new parent is encrypted; a pool with a key at its top would encrypt it")
 	}
-	printDroppedSpecs(w, req, s)
 	printNewerCopies(w, req, s)
 	printRows(w, s.GetRows())
 	if first := s.GetEarliest(); first != nil && !first.AsTime().Equal(s.GetMoment().AsTime()) {
@@ -73,16 +71,6 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	}
 	if s.GetObstacle() != "" {
 		fmt.Fprintf(w, "  it cannot come back now: %s\n", command.Sentence(s.GetObstacle()))
-	}
-}
-
-func printDroppedSpecs(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.RecoveredShare) {
-	for _, key := range s.GetDroppedSpecs() {
-		remedy := "Upgrade first: it cannot be set later"
-		if key == extraspec.OneInstantKey {
-			remedy = "After the upgrade: tarn share set " + shellWord(command.Printable(s.GetName())) + " --one-instant"
-		}
-		fmt.Fprintf(w, "  it loses %s, since tarn is too old on %s or on a control-plane node. %s\n", command.Printable(key), req.GetToHost(), remedy)
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
-	"tarn/controlplane/workflow"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -32,7 +30,7 @@ type replicateCmd struct {
 	To         string   `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From       string   `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	accessFlags
-	Copy      string        `hidden:"" help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
+	Copy      string        `help:"Existing copy on the target host, or none to send everything." placeholder:"DATASET"`
 	Into      string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
 	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
 	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
@@ -125,12 +123,7 @@ func (c *replicateCmd) check() (err error) {
 
 func (a *app) replicateDataset(ctx context.Context, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
 	defer a.showWait("the hosts examine " + req.GetDataset())()
-	answer, err := runWorkflow(ctx, a.api, a.api.Shares.ReplicateDataset, workflow.ReplicateDataset, req)
-	if slices.ContainsFunc(client.Violations(err), func(v *tarnv1.FieldViolation) bool { return v.GetField() == "max_wait" }) {
-		req.MaxWait = durationpb.New(releasedMaxWait)
-		return runWorkflow(ctx, a.api, a.api.Shares.ReplicateDataset, workflow.ReplicateDataset, req)
-	}
-	return answer, err
+	return a.api.Shares.ReplicateDataset(ctx, req)
 }
 
 // adopt prints the plan, asks for confirmation and starts the adoption of the dataset, unless it is a

@@ -83,7 +83,8 @@ func setSpec(field *string, key, value string) error {
 	return nil
 }
 
-// setAccess puts entries into a request. It uses only the older field if that is enough, so that an older node takes it.
+// setAccess puts entries into a request. A plain list of clients goes into the field allow: the plan is shorter for it,
+// and programs find it there in the output.
 func setAccess(req *tarnv1.ReplicateDatasetRequest, entries []*tarnv1.ClientAccess) {
 	if len(entries) == 1 && proto.Equal(entries[0], &tarnv1.ClientAccess{Allow: entries[0].GetAllow()}) {
 		req.Allow = entries[0].GetAllow()

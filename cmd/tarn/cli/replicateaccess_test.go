@@ -31,8 +31,8 @@ func TestAccessFlags(t *testing.T) {
 	}
 }
 
-// A node before 0.9 refuses a request with a field that it does not know.
-func TestPlainAllowNeedsNoNewField(t *testing.T) {
+// The output for programs has the request, and they read its field allow.
+func TestPlainAllowFillsTheFieldAllow(t *testing.T) {
 	for _, allow := range [][]string{nil, {""}, {"10.0.0.1,", "10.0.0.2"}} {
 		entries, err := accessFlags{Allow: allow}.entries()
 		req := &tarnv1.ReplicateDatasetRequest{}

@@ -8,7 +8,6 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
-	"tarn/controlplane/workflow"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -72,10 +71,7 @@ func (c *shareTypeApply) changes(ctx context.Context, a *app, api *client.Client
 	defer meter.end()
 	req, call := &tarnv1.ApplyShareTypePreviewRequest{Id: c.Type, ResetAll: c.Reset}, api.ShareTypes.ApplyShareTypePreview
 	if !c.DryRun {
-		req.Limit = sharesPerCall
-		call = func(ctx context.Context, req *tarnv1.ApplyShareTypePreviewRequest) (*tarnv1.ApplyShareTypePreviewResponse, error) {
-			return runWorkflow(ctx, api, api.ShareTypes.ApplyShareType, workflow.ApplyShareType, req)
-		}
+		req.Limit, call = sharesPerCall, api.ShareTypes.ApplyShareType
 	}
 	examined := 0
 	for page, err := range client.Pages(ctx, call, req) {

@@ -104,7 +104,7 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 		lines = append(lines, command.Plural(n, "share")+" without a copy cannot be taken over")
 	}
 	if n := int(s.GetShares() - s.GetSharesServedInIsolation()); n > 0 {
-		lines = append(lines, command.Plural(n, "share")+" would stop with the control plane: tarn:on_isolation is stop, or the agent is of an older version")
+		lines = append(lines, command.Plural(n, "share")+" would stop with the control plane: tarn:on_isolation is stop")
 	}
 	return append(lines, "no automatic failover with fewer than three control-plane nodes; `tarn setup --invite` adds a server or a witness")
 }

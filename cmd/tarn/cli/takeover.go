@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/controlplane/workflow"
@@ -83,9 +81,6 @@ func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (node *ta
 	}
 	node, err = call(ctx, &tarnv1.TakeOverRequest{Off: c.Off, IgnoreOpenPort: c.IgnoreOpenPort})
 	switch other = node.GetOther(); {
-	case c.DryRun && connect.CodeOf(err) == connect.CodeUnimplemented:
-		return nil, nil, fail(exitRefused, "the control-plane node is older than 0.8, and has no dry run; nothing was changed").
-			next("on a terminal, the command without --dry-run shows the loss of each share, and asks")
 	case err != nil:
 		return nil, nil, err
 	case workflow.AnsweringServer(node, c.Off) != "":
@@ -147,12 +142,10 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 	return failover.Run(ctx, a, a.api)
 }
 
-// awaitsReport reports whether a share might become eligible for failover once another host has
-// reported. Leaders of older versions do not classify obstacles, so any obstacle counts there.
+// awaitsReport reports whether a share might become eligible for failover once another host has reported.
 func awaitsReport(s *tarnv1.ShareFailover) bool {
-	all := s.GetObstacles()
-	return s.GetObstacle() != "" && len(all) == 0 ||
-		slices.Contains(all, tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN) || slices.Contains(all, tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED)
+	return slices.Contains(s.GetObstacles(), tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN) ||
+		slices.Contains(s.GetObstacles(), tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED)
 }
 
 // reportPatience is how long a freshly booted host may take to report to a new leader.

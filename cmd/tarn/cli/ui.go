@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"tarn/controlplane/client"
 	"tarn/controlplane/web"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -22,11 +20,7 @@ type uiCmd struct {
 
 // Run serves the pages on loopback until ctx ends. They call the API with the caller's credentials.
 func (c *uiCmd) Run(ctx context.Context, a *app, api *client.Client) error {
-	_, err := api.Permissions.GetPermissions(ctx, &tarnv1.GetPermissionsRequest{})
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return fail(exitRefused, "the control plane is too old for the pages").next("`tarn runbook upgrade` says how to upgrade it")
-	}
-	if err != nil {
+	if _, err := api.Permissions.GetPermissions(ctx, &tarnv1.GetPermissionsRequest{}); err != nil {
 		return err
 	}
 	pages, path, err := web.NewLoopback(api)

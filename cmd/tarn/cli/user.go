@@ -107,12 +107,6 @@ type userRenew struct {
 func (c *userRenew) Run(ctx context.Context, a *app, api *client.Client) error {
 	req := renewal(c.User, c.TTL)
 	if c.Overlap != 0 {
-		const since = 12 // an older leader would ignore the field, and end the token at once
-		if status, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{}); err != nil {
-			return err
-		} else if status.GetCommandVersion() < since {
-			return fail(exitRefused, "--overlap needs tarn 0.7 on all control-plane nodes; nothing was changed").next("upgrade them, or give the program a second user")
-		}
 		req.Overlap = durationpb.New(c.Overlap)
 	}
 	answer, err := api.Operator.RenewUser(ctx, req)

@@ -65,6 +65,7 @@ func TestSetKeyLeavesTheRest(t *testing.T) {
 func TestConfigurationsAreValid(t *testing.T) {
 	for _, nfs := range []string{"kernel", "ganesha", "none"} {
 		s := Server{Name: "s1", Zone: "z", Address: "2001:db8::1", NFS: nfs, Node: true, Writable: nfs == "none"}
+		s.Lease = NewLeases(0)
 		if _, err := controlplane.LoadConfig(written(t, s.NodeConfig())); err != nil {
 			t.Error(err)
 		}

@@ -1,7 +1,6 @@
 package install
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -24,16 +23,16 @@ func NewLeases(renew time.Duration) *tarnv1.LeaseTimes {
 	return times
 }
 
-// agentLeases returns the table [lease] of an agent. times may be nil.
+// agentLeases returns the table [lease] of an agent.
 func agentLeases(times *tarnv1.LeaseTimes) string {
-	times, usual := cmp.Or(times, newClusterLeases), controlplane.Config{}.Defaults().Lease
+	usual := controlplane.Config{}.Defaults().Lease
 	return "\n[lease]\n" + unusual("duration", times.GetDuration(), usual.Duration) +
 		unusual("renew", times.GetRenew(), usual.Renew) + unusual("margin", times.GetMargin(), usual.Margin)
 }
 
 // nodeLeases returns the table [lease] of a control-plane node.
 func nodeLeases(times *tarnv1.LeaseTimes) string {
-	times, usual := cmp.Or(times, newClusterLeases), controlplane.Config{}.Defaults().Lease
+	usual := controlplane.Config{}.Defaults().Lease
 	text := agentLeases(times) + unusual("wait", times.GetWait(), usual.Wait) + unusual("enforcement", times.GetEnforcement(), usual.Enforcement)
 	if drift := times.GetDrift(); drift != 0 && drift != usual.Drift {
 		text += fmt.Sprintf("drift = %g\n", drift)

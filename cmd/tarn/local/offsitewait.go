@@ -53,10 +53,7 @@ func lackOf(view hostparts.LocalView, waited time.Duration) lack {
 	}
 	var receiving, late []string
 	for i, by := range view.Behind {
-		name := "a copy"
-		if i < len(view.BehindNames) {
-			name = view.BehindNames[i]
-		}
+		name := view.BehindNames[i]
 		if by == math.MaxInt64 {
 			receiving = append(receiving, name)
 		} else if by > waited {

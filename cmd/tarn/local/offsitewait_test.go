@@ -2,7 +2,6 @@ package local
 
 import (
 	"math"
-	"strings"
 	"testing"
 	"time"
 
@@ -19,11 +18,8 @@ func TestOffsiteWaitSaysWhatIsMissing(t *testing.T) {
 	if got := lackOf(view, time.Minute); got.text != want || got.next == "" {
 		t.Errorf("%+v", got)
 	}
-	view.BehindNames = nil
-	if got := lackOf(view, time.Minute); !strings.HasPrefix(got.text, "3 of 4 datasets behind") {
-		t.Errorf("with an older agent: %+v", got)
-	}
-	if got := lackOf(hostparts.LocalView{Behind: []time.Duration{0, time.Second}}, time.Minute); got != (lack{}) {
+	view = hostparts.LocalView{Behind: []time.Duration{0, time.Second}, BehindNames: []string{"idle", "mail"}}
+	if got := lackOf(view, time.Minute); got != (lack{}) {
 		t.Errorf("caught up: %+v", got)
 	}
 }

@@ -86,7 +86,7 @@ var nfsPreparations = map[string]string{
 	"ganesha": "let the helper run NFS-Ganesha\nit gives tarn-helper.service the drop-in ganesha.conf",
 }
 
-// followCluster asks the nodes for their lease times, and whether they gossip. A node before 0.8 names no times.
+// followCluster asks the nodes for their lease times, and whether they gossip.
 func (n *installation) followCluster(ctx context.Context) error {
 	dir := install.AgentPKI
 	if n.server.Node {
