@@ -56,11 +56,18 @@ func openPort(t *testing.T, limits Limits) *port {
 	return p
 }
 
+// counts returns the numbers of open anonymous and authenticated connections.
+func (a *Admission) counts() (anonymous, known int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.anonymous, a.known
+}
+
 func (p *port) await(t *testing.T, strangers, known int) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for {
-		s, k := p.Counts()
+		s, k := p.counts()
 		if s == strangers && k == known {
 			return
 		}
@@ -165,7 +172,7 @@ func TestTheKnownStay(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if strangers, known := a.Counts(); strangers+known != 0 {
+	if strangers, known := a.counts(); strangers+known != 0 {
 		t.Errorf("%d strangers and %d known are left", strangers, known)
 	}
 }

@@ -235,7 +235,7 @@ func TestTornFilesKeepTheOld(t *testing.T) {
 	if got := m.Identity(); got != before {
 		t.Fatalf("identity changed to %+v", got)
 	}
-	if m.err == nil {
+	if m.reload() == nil {
 		t.Fatal("nothing is known of unusable files")
 	}
 }
