@@ -67,6 +67,8 @@ func (s *server) addOldUser() {
 	*s = *newServerAt(s.T.(*testing.T), raftfsm.Version11)
 	ann := &tarnv1.User{Id: uuid.NewString(), Name: "ann", Role: "operator", Ttl: durationpb.New(8760 * time.Hour), ExpiresAt: timestamppb.New(time.Now().Add(time.Hour))}
 	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_PutUser{PutUser: &raftv1.PutUser{User: ann, TokenHash: "hash"}}})
+	current := &raftv1.SetCommandVersion{Version: raftfsm.CommandVersion}
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{SetCommandVersion: current}})
 }
 
 // situations are those that the simulation does not make. Each has a problem of a kind that says something.

@@ -51,9 +51,9 @@ func pendingOpID(v *raftfsm.View, who gate.Caller, req *tarnv1.PromoteReplicaReq
 // needsPreparation reports whether the promotion begins with a phase in which the target catches up. A
 // share that is unsettled after a restore skips it, because no replica may write until the promotion
 // is over.
-func needsPreparation(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) bool {
+func needsPreparation(share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) bool {
 	if req.GetForce() {
-		return v.CommandVersion() >= raftfsm.Version7 && !raftfsm.Unsettled(share)
+		return !raftfsm.Unsettled(share)
 	}
-	return !req.GetAtOnce() && v.CommandVersion() >= raftfsm.Version6
+	return !req.GetAtOnce()
 }

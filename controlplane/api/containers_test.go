@@ -10,7 +10,6 @@ import (
 
 	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 func TestRevertIsRefusedBesideAContainer(t *testing.T) {
@@ -24,10 +23,10 @@ func TestRevertIsRefusedBesideAContainer(t *testing.T) {
 	if _, err := agent.Report(t.Context(), &tarnv1.ReportRequest{HostId: host, SessionId: "first", Sequence: 1, Full: true, Replicas: []*tarnv1.ReplicaReport{mounted}}); err != nil {
 		t.Fatal(err)
 	}
-	var old atomic.Bool
+	var failing atomic.Bool
 	s.reporting(host, agent, func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer {
-		if old.Load() {
-			return &tarnv1.InquiryAnswer{Error: "this host's agent does not know the question"}
+		if failing.Load() {
+			return &tarnv1.InquiryAnswer{Error: "the helper does not answer"}
 		}
 		return &tarnv1.InquiryAnswer{Answer: &tarnv1.InquiryAnswer_Containers{Containers: &tarnv1.ContainersAnswer{Unbound: []string{"box.service"}}}}
 	}, mounted)
@@ -39,9 +38,9 @@ func TestRevertIsRefusedBesideAContainer(t *testing.T) {
 	if _, err := member.Shares.RevertShare(t.Context(), revert); err == nil || !strings.Contains(err.Error(), "containers") || strings.Contains(err.Error(), "box") {
 		t.Errorf("a member gets %v", err)
 	}
-	old.Store(true)
+	failing.Store(true)
 	if _, err := op.Shares.RevertShare(t.Context(), revert); err == nil || strings.Contains(err.Error(), "containers") {
-		t.Errorf("an older agent causes %v, and not the error about the snapshot", err)
+		t.Errorf("a host that cannot tell causes %v, and not the error about the snapshot", err)
 	}
 }
 
@@ -50,7 +49,6 @@ func TestDeletionInPlaceIsRefusedBesideAContainer(t *testing.T) {
 	s := newServer(t)
 	op, host, ctx := s.Operator(), uuid.NewString(), t.Context()
 	agent, record := s.agentOf(host), apitest.HostRecord(host, "one", "az1")
-	record.Capabilities = map[string]string{raftfsm.InPlaceCapability: "true"}
 	s.AddShareType(op, "gold")
 	_, err := agent.Register(ctx, &tarnv1.RegisterRequest{Host: record})
 	share, refused := op.Shares.ManageShare(ctx, &tarnv1.ManageShareRequest{

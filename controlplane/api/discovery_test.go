@@ -27,7 +27,7 @@ func TestDiscoveryIsAuthorized(t *testing.T) {
 		}
 		defer res.Body.Close()
 		body, err := io.ReadAll(res.Body)
-		listed := strings.Contains(string(body), "one runs an older tarn")
+		listed := strings.Contains(string(body), "one has not reported its admin listener")
 		if err != nil || res.StatusCode != status || listed != (status == http.StatusOK) {
 			t.Errorf("%s: %s %s, %v", who, res.Status, body, err)
 		}

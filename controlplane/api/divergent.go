@@ -236,7 +236,7 @@ func (s *replicas) GetDivergentCopy(ctx context.Context, req *tarnv1.GetDivergen
 		err = errors.New("the copy's host gave no answer; ask the operator")
 	}
 	if err == nil && answer.GetDivergent() == nil {
-		err = errors.New("the host does not know this question; upgrade its agent")
+		err = errors.New(wrongAnswer)
 	}
 	if err != nil {
 		return nil, connect.NewError(connect.CodeDeadlineExceeded, err)

@@ -14,8 +14,8 @@ func (c *core) askLists(ctx context.Context, v *raftfsm.View, drained *tarnv1.Ho
 	byHost := map[string][]string{}
 	for own := range v.ReplicasOnHost(drained.GetId()) {
 		for _, r := range v.ReplicasOfShare(own.GetShareId()) {
-			if h, _ := v.Host(r.GetHostId()); raftfsm.ChecksRemovals(h) && !raftfsm.MayBeAway(r) {
-				byHost[h.GetId()] = append(byHost[h.GetId()], r.GetId())
+			if !raftfsm.MayBeAway(r) {
+				byHost[r.GetHostId()] = append(byHost[r.GetHostId()], r.GetId())
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"maps"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -31,7 +32,7 @@ func newPastShare(t *testing.T) *pastShare {
 	p := &pastShare{server: s, op: s.Operator(), at: timestamppb.New(time.Now().Add(-time.Minute))}
 	specs := map[string]string{"revert_to_snapshot_support": "true", "create_share_from_snapshot_support": "true"}
 	agent, record := s.agentOf(host), apitest.HostRecord(host, "one", "az1")
-	record.Capabilities = specs
+	maps.Copy(record.Capabilities, specs)
 	if _, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: record}); err != nil {
 		t.Fatal(err)
 	}

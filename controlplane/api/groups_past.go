@@ -94,9 +94,6 @@ func (c *core) cloneGroup(ctx context.Context, v *raftfsm.View, req *tarnv1.Crea
 	if group.GetTree() == nil {
 		return nil
 	}
-	if v.CommandVersion() < raftfsm.Version9 {
-		return gate.Refused(cause.NeedsUpgrade, "from_share_id", "a group is cloned only when all control-plane nodes are upgraded; until then name one of its members")
-	}
 	all := activeFirst(v, group)
 	i := slices.IndexFunc(all, func(r *tarnv1.Replica) bool {
 		on := slices.Contains(place.SnapshotPools, schedule.PoolRef{HostID: r.GetHostId(), Pool: r.GetPool()})

@@ -12,11 +12,6 @@ import (
 // replicas, and lists them in next.HeldSettings. The host keeps serving with the old values. Settings
 // that the agent holds back itself are already in that list.
 func holdSettings(v *raftfsm.View, next *tarnv1.Host) {
-	if v.CommandVersion() < raftfsm.Version7 {
-		for _, p := range next.GetPools() {
-			p.AvailabilityZone = ""
-		}
-	}
 	old, known := v.Host(next.GetId())
 	if !known {
 		return
@@ -35,8 +30,9 @@ func holdSettings(v *raftfsm.View, next *tarnv1.Host) {
 	h.keepZones(old, pools, used)
 	for _, was := range old.GetPools() {
 		p, here := pools[was.GetName()]
+		renamed := func(p *tarnv1.Pool) bool { return p.GetFormerName() == was.GetName() }
 		switch {
-		case v.CommandVersion() >= raftfsm.Version9 && !here && slices.ContainsFunc(next.GetPools(), func(p *tarnv1.Pool) bool { return p.GetFormerName() == was.GetName() }):
+		case !here && slices.ContainsFunc(next.GetPools(), renamed):
 		case !here && used[was.GetName()]:
 			h.note("pool.name", was.GetName(), "", "put the [[pool]] back: it has replicas")
 		case here && copied[was.GetName()]:

@@ -97,15 +97,13 @@ func (c *core) askStates(ctx context.Context, v *raftfsm.View, r *replicaStates,
 		History: &tarnv1.HistoryQuestion{ReplicaId: r.GetId(), At: h.at, Now: timestamppb.Now(), Consistent: h.consistent},
 	}}, wait)
 	switch r.answer = proto.CloneOf(answer.GetHistory()); {
-	case h.consistent && slices.ContainsFunc(r.answer.GetStates(), func(s *tarnv1.HistoryState) bool { return s.GetMaker() != tarnv1.StateMaker_STATE_MAKER_MARK }):
-		r.answer, r.failure = nil, "the host does not know marked states; upgrade its agent"
 	case r.answer != nil:
 	case !gate.From(ctx).IsOperator():
 		r.failure = noAnswer
 	case err != nil:
 		r.failure = err.Error()
 	default:
-		r.failure = "the host does not know this question; upgrade its agent"
+		r.failure = wrongAnswer
 	}
 	for _, state := range r.answer.GetStates() {
 		state.ReplicaIds, state.SnapshotId, state.SnapshotName = nil, "", ""
@@ -240,7 +238,7 @@ func memberPolicies(v *raftfsm.View, group *tarnv1.Share, r *tarnv1.Replica) (al
 		beside := v.Beside(m, r)
 		if apart := raftfsm.KeepsApart(beside, r); apart || beside != nil && beside.GetKeep() == "" && raftfsm.HasOwnPolicy(m) {
 			all = append(all, &tarnv1.MemberPolicy{
-				Name: m.GetName(), Keep: extraspec.KeepText(m, beside), OfReplica: apart, Replaceable: v.CommandVersion() < raftfsm.Version14,
+				Name: m.GetName(), Keep: extraspec.KeepText(m, beside), OfReplica: apart,
 			})
 		}
 	}

@@ -157,7 +157,7 @@ func (s *hosts) DrainHost(ctx context.Context, req *tarnv1.DisableHostRequest) (
 // ReplaceHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) ReplaceHost(ctx context.Context, req *tarnv1.ReplaceHostRequest) (*tarnv1.Host, error) {
 	r, err := workflow.FindReplacement(ctx, s.asCaller, req.GetId(), req.GetBy())
-	if err = cmp.Or(err, needsVersion(s.State.View(), raftfsm.Version8)); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	// The operator has chosen the place, so a share moves even if its service address cannot follow.

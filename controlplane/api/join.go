@@ -49,10 +49,7 @@ func (s *joins) Join(ctx context.Context, req *tarnv1.JoinRequest) (*tarnv1.Join
 			return nil, err
 		}
 	}
-	use := &raftv1.UseJoinToken{Hash: token.Hash(), NodeId: id}
-	if s.State.View().CommandVersion() >= raftfsm.Version6 {
-		use.KeyHash = keyHash(req.GetCsr())
-	}
+	use := &raftv1.UseJoinToken{Hash: token.Hash(), NodeId: id, KeyHash: keyHash(req.GetCsr())}
 	used, err := record[*raftv1.JoinToken](s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_UseJoinToken{UseJoinToken: use}}))
 	if refusal, ok := errors.AsType[*raftfsm.Error](err); ok && refusal.Code != raftfsm.Halted {
 		// Use one error for wrong, expired and used tokens: the difference would help only an

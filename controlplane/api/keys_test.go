@@ -132,14 +132,3 @@ func TestKeysAreOfOneRequest(t *testing.T) {
 		t.Errorf("it was done, or proposed: %v", stored)
 	}
 }
-
-// TestOldClusterKeepsNoKeys: below its version nothing is promised, and nothing kept.
-func TestOldClusterKeepsNoKeys(t *testing.T) {
-	t.Parallel()
-	s := newServerAt(t, 1)
-	got := postKeyed(t, apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject())), s.Addr, "/tarn.v1.ShareTypeService/CreateShareType", uuid.NewString(),
-		&tarnv1.CreateShareTypeRequest{Name: "x", ExtraSpecs: map[string]string{"driver_handles_share_servers": "false"}})
-	if got.code != "ok" || got.header.Get(client.KeepsKeysHeader) != "" {
-		t.Errorf("%s %s %v", got.code, got.message, got.header)
-	}
-}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"tarn/controlplane/gate"
-	"tarn/internal/cause"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -18,9 +17,6 @@ func (s *agentService) Leave(ctx context.Context, req *tarnv1.LeaveRequest) (*ta
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
 		return nil, err
-	}
-	if v.CommandVersion() < raftfsm.Version9 {
-		return nil, gate.Refused(cause.NeedsUpgrade, "host_id", "not all control-plane nodes are upgraded")
 	}
 	out := &tarnv1.LeaveResponse{Shares: endingShares(v, req.GetHostId())}
 	if !req.GetDryRun() {

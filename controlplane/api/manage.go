@@ -72,9 +72,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 		}
 	}
 	share.InPlace, share.Path, share.Tree = req.GetInPlace(), req.GetPath(), withoutContainers(req.GetTree())
-	if v.CommandVersion() >= raftfsm.Version10 {
-		share.WantedCopy = req.GetWantedCopy()
-	}
+	share.WantedCopy = req.GetWantedCopy()
 	replica := &tarnv1.Replica{Id: newID(), ManagedFrom: req.GetDataset(), KeepsEarlier: !req.GetPruneEarlier()}
 	if req.GetTree().GetContainer() {
 		share.InPlace, share.Path, share.SizeGib, replica.ManagedFrom, replica.Container = false, "", 1, "", req.GetDataset()

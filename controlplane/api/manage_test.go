@@ -8,7 +8,6 @@ import (
 	"github.com/google/uuid"
 
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 func TestManageShareIsPlacedWhereItsDataAre(t *testing.T) {
@@ -41,20 +40,18 @@ func TestManageShareIsPlacedWhereItsDataAre(t *testing.T) {
 	}
 }
 
-// An older node would keep the wanted copy for ever, where a newer one clears it.
-func TestWantedCopyIsStoredFromVersion10(t *testing.T) {
+func TestWantedCopyIsStored(t *testing.T) {
 	t.Parallel()
-	for _, version := range []uint32{raftfsm.Version9, raftfsm.Version10} {
-		s := newServerAt(t, version)
-		op := s.Operator()
-		s.AddHost("one", "az1")
-		s.AddShareType(op, "gold")
-		req := &tarnv1.ManageShareRequest{Dataset: "tank/home", Host: "one", ShareType: "gold", WantedCopy: &tarnv1.WantedCopy{ToHost: "two#tank", Allow: []string{"all"}}}
-		wantCode(t, second(op.Shares.ManageShare(t.Context(), req)), connect.CodeInvalidArgument)
-		req.WantedCopy.Allow = nil
-		if share, err := op.Shares.ManageShare(t.Context(), req); err != nil || (share.GetWantedCopy() != nil) != (version == raftfsm.Version10) {
-			t.Errorf("version %d: %v, %v", version, share, err)
-		}
+	s := newServer(t)
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	s.AddShareType(op, "gold")
+	wanted := &tarnv1.WantedCopy{ToHost: "two#tank", Allow: []string{"all"}}
+	req := &tarnv1.ManageShareRequest{Dataset: "tank/home", Host: "one", ShareType: "gold", WantedCopy: wanted}
+	wantCode(t, second(op.Shares.ManageShare(t.Context(), req)), connect.CodeInvalidArgument)
+	wanted.Allow = nil
+	if share, err := op.Shares.ManageShare(t.Context(), req); err != nil || share.GetWantedCopy() == nil {
+		t.Error(share, err)
 	}
 }
 

@@ -33,7 +33,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	share := cmd.GetCreateShare().GetShare()
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
-		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(), Keep: extraspec.Keep(share, nil), Backup: raftfsm.IsBackup(share),
+		InPlace: m.GetInPlace(), Tree: m.GetTree(), Keep: extraspec.Keep(share, nil), Backup: raftfsm.IsBackup(share),
 		PoolKey:  extraspec.PoolEncryption(wanted.ExtraSpecs),
 		KeepCopy: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
 	}, req.GetMaxWait())
@@ -180,7 +180,7 @@ func (c *core) previewAdoption(ctx context.Context, v *raftfsm.View, r *tarnv1.R
 		return nil, gate.Refused(whyUnanswered(err), "host", "cannot tell: %s", err)
 	}
 	if answer.GetManage() == nil {
-		return nil, gate.Refused(cause.NeedsUpgrade, "host", "does not know this question; upgrade its agent")
+		return nil, gate.Refused(cause.Failed, "host", "cannot tell: %s", wrongAnswer)
 	}
 	return &tarnv1.ManagePreview{Host: chosen.FullName, Dataset: q.GetDataset(), Finding: proto.CloneOf(answer.GetManage())}, nil
 }

@@ -93,7 +93,8 @@ func (s *replicas) datasetToMend(v *raftfsm.View, share *tarnv1.Share, r *tarnv1
 	case share.GetFencing().GetPreparing() != nil && !share.GetFencing().GetPreparing().GetCancelled():
 		return 0, gate.Refused(cause.PromotionRunning, "", "a promotion of the share is running; try again when it has ended")
 	case own.GetDatasetGuid() == 0:
-		return 0, gate.Refused(cause.NotReported, "", "its host does not report the dataset of %q: start or upgrade the agent, and import the pool", share.GetName())
+		return 0, gate.Refused(cause.NotReported, "",
+			"its host does not report the dataset of %q: start the agent, and import the pool", share.GetName())
 	default:
 		return own.GetDatasetGuid(), nil
 	}

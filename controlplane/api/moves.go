@@ -47,17 +47,8 @@ func (s *hosts) FailBack(ctx context.Context, req *tarnv1.MoveSharesRequest) (*t
 	return s.relocate(ctx, req, false)
 }
 
-// readForMoves returns the leader's view, once all nodes can apply the commands of moves.
-func (s *hosts) readForMoves(ctx context.Context) (*raftfsm.View, error) {
-	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
-	if err != nil {
-		return nil, err
-	}
-	return v, needsVersion(v, raftfsm.Version11)
-}
-
 func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, away bool) (*tarnv1.MoveSharesResponse, error) {
-	v, err := s.readForMoves(ctx)
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +63,7 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 	if out.Hosts, out.StillEvacuated, err = r.markHosts(ctx, req.GetDryRun()); err != nil {
 		return nil, err
 	}
-	if req.GetDryRun() || len(req.GetMoves()) == 0 && r.queues() {
+	if req.GetDryRun() || len(req.GetMoves()) == 0 {
 		for _, share := range r.shares(v) {
 			if m := r.plan(share); m != nil {
 				out.Moves = append(out.Moves, m)
@@ -89,16 +80,13 @@ func (s *hosts) relocate(ctx context.Context, req *tarnv1.MoveSharesRequest, awa
 	return out, r.advance(ctx, out.GetMoves())
 }
 
-// queues reports whether the leader can run the moves. Otherwise the caller has to repeat its call.
-func (r *relocation) queues() bool { return r.view.CommandVersion() >= raftfsm.Version12 }
-
 // markHosts sets or clears Host.evacuated. It returns the names of the hosts that change, and of those whose mark the
 // leader will clear later.
 func (r *relocation) markHosts(ctx context.Context, dryRun bool) (names, kept []string, err error) {
 	for _, h := range r.hosts {
 		verb := &raftv1.SetHostEvacuated{Id: h.GetId(), Evacuated: r.away}
 		if !r.away && h.GetEvacuated() && !r.judge.MayEndEvacuation(h) {
-			kept, verb.Evacuated, verb.Ends = append(kept, h.GetName()), true, r.queues()
+			kept, verb.Evacuated, verb.Ends = append(kept, h.GetName()), true, true
 		}
 		if verb.GetEvacuated() == h.GetEvacuated() && verb.GetEnds() == h.GetEvacuationEnds() {
 			continue
@@ -193,7 +181,7 @@ func (r *relocation) judgeMove(share *tarnv1.Share, target *tarnv1.Replica, m *t
 	if why == "" {
 		why = r.promotionObstacle(r.view, r.who, share, target, &tarnv1.PromoteReplicaRequest{})
 	}
-	if m.Detail = why; why != "" && !(waits && r.queues()) {
+	if m.Detail = why; why != "" && !waits {
 		m.State = moveBlocked
 	}
 }
@@ -226,20 +214,21 @@ func (r *relocation) advance(ctx context.Context, moves []*tarnv1.PlannedMove) e
 			running[m.GetFrom()]++
 		}
 	}
+	few := len(moves) <= reconcile.PreparesAtOnce
 	var all errgroup.Group
 	all.SetLimit(workflow.PromotionsAtOnce)
 	for _, m := range moves {
 		share, _ := r.view.Share(m.GetMove().GetShareId())
 		switch target, op := r.targetOf(m.GetMove()), m.GetMove().GetId(); {
 		case m.GetState() != moveQueued || queuedOp(share, target) == op:
-		case m.GetDetail() == "" && running[m.GetFrom()] < reconcile.PreparesAtOnce && (len(moves) <= reconcile.PreparesAtOnce || !r.queues()):
+		case m.GetDetail() == "" && running[m.GetFrom()] < reconcile.PreparesAtOnce && few:
 			running[m.GetFrom()]++
 			all.Go(func() error { return r.begin(ctx, m) })
 		default:
 			later.Promotions[target.GetId()] = &tarnv1.QueuedPromotion{OpId: op, Epoch: share.GetFencing().GetEpoch(), Since: timestamppb.Now(), Evacuation: r.away}
 		}
 	}
-	if len(later.GetPromotions()) > 0 && r.queues() {
+	if len(later.GetPromotions()) > 0 {
 		all.Go(func() error {
 			_, err := r.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_QueuePromotions{QueuePromotions: later}})
 			return err

@@ -13,9 +13,6 @@ import (
 	"tarn/raftfsm"
 )
 
-// offersCapability is that of a host whose agent can list offered datasets.
-const offersCapability = "offers"
-
 // offerPlanner compares the offers of an off-site host with the datasets of a source.
 type offerPlanner struct {
 	*core
@@ -27,7 +24,7 @@ type offerPlanner struct {
 func (p offerPlanner) plan(ctx context.Context, place, sourceHostID string, q *tarnv1.OfferPlanQuestion) *tarnv1.OfferPlan {
 	name, pool := hostpool.Cut(place)
 	box, _ := hostByRef(p.view, name) // the scheduler reports an unknown host
-	if !box.GetOffsite() || box.GetCapabilities()[offersCapability] != "true" {
+	if !box.GetOffsite() {
 		return nil
 	}
 	list := &tarnv1.Inquiry_Offers{Offers: &tarnv1.OffersQuestion{Pool: pool}}

@@ -60,7 +60,7 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
 	c := &raftv1.BeginRecovery{
 		FromReplicaId: from.GetId(), HostId: host.GetId(), Pool: cmp.Or(pool, recovery.PoolFor(host, owner.GetPool())), Epochs: map[string]uint64{},
-		WholeHistory: v.CommandVersion() >= raftfsm.Version10 && host.GetCapabilities()[raftfsm.RecoveryCapability] == "true",
+		WholeHistory: true,
 	}
 	for _, m := range append(v.MembersOf(share), share) {
 		if err := s.checkLost(v, m, true); err != nil {

@@ -16,13 +16,9 @@ func TestOffsiteCopyKeepsTheNamesThatItsShareKeeps(t *testing.T) {
 	op, ctx := s.Operator(), t.Context()
 	id := s.AddHost("one", "az1")
 	home, _ := s.FSM.View().Host(id)
-	home = proto.CloneOf(home)
-	home.Capabilities = map[string]string{extraspec.KeepsNamesCapability: "true"}
 	box := proto.CloneOf(home)
 	box.Id, box.Name, box.AvailabilityZone, box.Address, box.Offsite = "box", "box", "box", "", true
-	for _, h := range []*tarnv1.Host{home, box} {
-		s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
-	}
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: box}}})
 	kind := s.AddShareType(op, "gold")
 	for asked, want := range map[string]string{"": extraspec.OffsiteKeep + ",keep:before-", "7d:1d": "7d:1d"} {
 		id := s.AddShare(op, kind, "docs"+asked).GetId()

@@ -89,8 +89,8 @@ func (s *replicas) decidePromotion(v *raftfsm.View, who gate.Caller, req *tarnv1
 		return nil, err
 	}
 	cmd := promoteCommand(who, share, req)
-	cmd.GetPromoteReplica().CatchUp = needsPreparation(v, share, req) && !s.sourceRolledBack(target)
-	if wait := s.quiesceTime(v, req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
+	cmd.GetPromoteReplica().CatchUp = needsPreparation(share, req) && !s.sourceRolledBack(target)
+	if wait := req.GetQuiesceWaitTime().AsDuration(); wait > 0 && !req.GetForce() { // else the leader chooses
 		cmd.GetPromoteReplica().Wait = durationpb.New(wait)
 	}
 	cmd.GetPromoteReplica().SecondRequired = req.GetForce() && s.Policies.Policy().NeedsSecond(gate.ActForcePromote)
@@ -161,19 +161,6 @@ func promoteCommand(who gate.Caller, share *tarnv1.Share, req *tarnv1.PromoteRep
 		AllowOutOfSync: who.IsOperator(),
 		Attestation:    attestation,
 	}}}
-}
-
-// quiesceTime returns the time limit of a planned promotion, or 0 to leave it to the leader. Before
-// version 12, at_once gets the time that the owner has to stop after a preparation.
-func (s *replicas) quiesceTime(v *raftfsm.View, req *tarnv1.PromoteReplicaRequest) time.Duration {
-	wait := req.GetQuiesceWaitTime().AsDuration()
-	switch {
-	case req.GetForce():
-		return 0
-	case wait == 0 && req.GetAtOnce() && v.CommandVersion() < raftfsm.Version12:
-		return s.Policy.StopTime
-	}
-	return wait
 }
 
 // CancelPromotion implements tarnv1connect.ReplicaServiceHandler.

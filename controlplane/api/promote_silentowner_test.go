@@ -10,7 +10,6 @@ import (
 
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 // report has a host say what it has of a share, as of so long ago.
@@ -66,7 +65,7 @@ func TestPlannedPromotionWithoutItsOwner(t *testing.T) {
 
 // BenchmarkPreviewFailover: a host with 2,000 shares.
 func BenchmarkPreviewFailover(b *testing.B) {
-	s := newServerAt(b, raftfsm.CommandVersion)
+	s := newServer(b)
 	op := s.Operator()
 	lost := s.AddHost("one", "az1")
 	kind := s.AddShareType(op, "gold")

@@ -12,7 +12,6 @@ import (
 	"tarn/controlplane/client"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 // TestForcedPromotionHasAReason, in the request or in the header, which is kept with the
@@ -132,22 +131,18 @@ func TestForcedPromotionByTwo(t *testing.T) {
 	}
 }
 
-// TestPromotionAtOnceEnds: an owner that is to stop at once and cannot has a minute, or what
-// was asked for, by the state's own word. From version 12 on, the leader counts that minute from the last progress.
+// TestPromotionAtOnceEnds: an owner that is to stop at once and cannot has the time that was asked for, by the
+// state's own word. Without one, the leader counts a minute from the last progress.
 func TestPromotionAtOnceEnds(t *testing.T) {
 	t.Parallel()
-	promotionAtOnceEnds(t, newServerAt(t, raftfsm.Version11), time.Minute)
-	promotionAtOnceEnds(t, newServer(t), 0)
-}
-
-func promotionAtOnceEnds(t *testing.T, s *server, byDefault time.Duration) {
+	s := newServer(t)
 	op := s.Operator()
 	share, r := s.AddPromotableShare(op)
 	for name, c := range map[string]struct {
 		req  *tarnv1.PromoteReplicaRequest
 		want time.Duration
 	}{
-		"no time given": {&tarnv1.PromoteReplicaRequest{AtOnce: true}, byDefault},
+		"no time given": {&tarnv1.PromoteReplicaRequest{AtOnce: true}, 0},
 		"a time given":  {&tarnv1.PromoteReplicaRequest{AtOnce: true, QuiesceWaitTime: durationpb.New(5 * time.Minute)}, 5 * time.Minute},
 	} {
 		c.req.Id = r.GetId()

@@ -3,12 +3,10 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
@@ -73,9 +71,6 @@ func (s *replicas) GetPromotion(ctx context.Context, req *tarnv1.GetPromotionReq
 	if err != nil {
 		return nil, err
 	}
-	if err := needsVersion(v, raftfsm.Version8); err != nil {
-		return nil, err
-	}
 	for share := range searchedShares(v, who, req.GetShareId()) {
 		for _, p := range slices.Backward(share.GetPromotions()) {
 			if p.GetOpId() == req.GetOpId() && (req.GetShareId() != "" || !raftfsm.IsMember(share)) {
@@ -123,13 +118,4 @@ func (c *core) promotionWithWait(v *raftfsm.View, who gate.Caller, share *tarnv1
 		out.WaitingFor, out.WaitReason = wait.Text, wait.Reason
 	}
 	return out
-}
-
-// needsVersion answers as an older node would while the cluster has one, so that a client has only one
-// case to handle.
-func needsVersion(v *raftfsm.View, version uint32) error {
-	if v.CommandVersion() >= version {
-		return nil
-	}
-	return connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes are upgraded; `tarn status` names those that are not"))
 }

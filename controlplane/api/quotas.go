@@ -58,7 +58,8 @@ func (s *quotas) UpdateQuota(ctx context.Context, req *tarnv1.QuotaLimits) (*tar
 		if limits.UserId, err = quotaUserID(v, gate.From(ctx), req.GetUserId()); err != nil {
 			return nil, err
 		}
-		return &raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: &raftv1.PutQuota{Limits: limits, Force: req.GetForce() && v.CommandVersion() >= raftfsm.Version8}}}, nil
+		verb := &raftv1.PutQuota{Limits: limits, Force: req.GetForce()}
+		return &raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: verb}}, nil
 	})
 	if err != nil {
 		return nil, err

@@ -11,7 +11,7 @@ import (
 
 // Rebalance implements tarnv1connect.HostServiceHandler.
 func (s *hosts) Rebalance(ctx context.Context, req *tarnv1.MoveSharesRequest) (*tarnv1.MoveSharesResponse, error) {
-	v, err := s.readForMoves(ctx)
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -99,51 +97,22 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 		return nil, gate.Invalid("to_host", "%s is off-site, and cannot take a recovered share", r.to.GetName())
 	case !reported:
 		return nil, gate.Refused(cause.NotReported, "", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
-	case r.v.CommandVersion() < raftfsm.Version10 || r.to.GetCapabilities()[raftfsm.RecoveryCapability] != "true":
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the method is served when all control-plane nodes and the receiving agent are upgraded"))
-	case req.GetAt() != nil && !raftfsm.KeepsBackups(r.from):
-		return nil, gate.Invalid("at", "needs an upgrade of tarn on %s", r.from.GetName())
-	case req.GetWithoutHistory() && (r.v.CommandVersion() < raftfsm.Version11 || r.from.GetCapabilities()[raftfsm.ArrivalCapability] != "true"):
-		return nil, gate.Invalid("without_history", "needs an upgrade of tarn on %s and on all control-plane nodes", r.from.GetName())
 	case r.toPool != "" && !recovery.HasPool(r.to, r.toPool) || intoPool != "" && intoPool != r.toPool:
 		return nil, gate.Invalid("to_host", "%s has no pool %s, or the dataset is on another; `tarn pool list` has the names", r.to.GetName(), r.toPool)
 	}
 	return r, nil
 }
 
-// askCopies returns the host's list of its copies. For an older agent it makes one from the reports, without orphans' states.
+// askCopies returns the host's list of its copies.
 func (r *recovering) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error) {
-	if r.from.GetCapabilities()[raftfsm.RecoveryCapability] == "true" {
-		question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{Pool: r.fromPool, At: r.req.GetAt(), Consistent: r.req.GetConsistent()}}}
-		answer, err := r.inquire(ctx, r.v, r.from.GetId(), question, durationpb.New(copiesPatience))
-		if err != nil {
-			return nil, gate.Refused(whyUnanswered(err), "", "%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
-		}
-		return proto.CloneOf(answer.GetCopies()), nil
+	copies := &tarnv1.CopiesQuestion{Pool: r.fromPool, At: r.req.GetAt(), Consistent: r.req.GetConsistent()}
+	question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: copies}}
+	answer, err := r.inquire(ctx, r.v, r.from.GetId(), question, durationpb.New(copiesPatience))
+	if err != nil {
+		return nil, gate.Refused(whyUnanswered(err), "", "%s does not list its copies: %s; `tarn doctor` there says more",
+			r.from.GetName(), err)
 	}
-	seen, ok := r.Soft.Host(r.from.GetId())
-	if !ok || !seen.OrphansTold || !r.from.GetOffsite() || r.req.GetBeside() {
-		return nil, gate.Refused(cause.NotReported, "", "%s has not reported yet, or its agent needs an upgrade", r.from.GetName())
-	}
-	out := &tarnv1.CopiesAnswer{}
-	for rep := range r.v.ReplicasOnHost(r.from.GetId()) {
-		said := r.Soft.FreshReport(rep, time.Now())
-		if said == nil {
-			return nil, gate.Refused(cause.NotReported, "", "%s has not reported all its copies yet", r.from.GetName())
-		}
-		if said.GetHeadGuid() != 0 {
-			out.Copies = append(out.Copies, &tarnv1.StoredCopy{
-				Dataset: rep.GetPool() + "/" + rep.GetId(), ShareId: rep.GetShareId(), ReplicaId: rep.GetId(), Epoch: said.GetObservedEpoch(),
-				UsedBytes: said.GetUsedBytes(), States: said.GetHistory().GetStates(), NewestAt: said.GetHeadCreatedAt(),
-			})
-		}
-	}
-	for _, u := range seen.Unknown {
-		if _, known := r.v.Share(u.GetShareId()); !known {
-			out.Copies = append(out.Copies, &tarnv1.StoredCopy{Dataset: u.GetDataset(), Name: u.GetShareId(), ShareId: u.GetShareId(), ReplicaId: u.GetReplicaId(), UsedBytes: u.GetUsedBytes()})
-		}
-	}
-	return out, nil
+	return proto.CloneOf(answer.GetCopies()), nil
 }
 
 // otherCopiesPatience is how long a plan waits for the hosts from which it does not recover.
@@ -160,9 +129,6 @@ func (r *recovering) nameNewerCopies(ctx context.Context, items []*recovery.Item
 	answers := make([]*tarnv1.CopiesAnswer, len(hosts))
 	var asking sync.WaitGroup
 	for i, h := range hosts {
-		if h.GetState() == tarnv1.HostState_HOST_STATE_DOWN || h.GetCapabilities()[raftfsm.RecoveryCapability] != "true" {
-			continue
-		}
 		asking.Go(func() {
 			question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: &tarnv1.CopiesQuestion{}}}
 			answer, _ := r.inquire(ctx, r.v, h.GetId(), question, durationpb.New(otherCopiesPatience)) // the plan calls its copies unknown
@@ -206,8 +172,7 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 	own := map[string]string{extraspec.RevertKey: "true"}
 	maps.Copy(own, label.GetExtraSpecs())
 	maps.DeleteFunc(own, func(key, value string) bool {
-		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.IsBackup() ||
-			slices.Contains(item.GetDroppedSpecs(), key)
+		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.IsBackup()
 	})
 	if label.GetTree() == nil || !extraspec.OneInstant(own) {
 		delete(own, extraspec.OneInstantKey)
@@ -232,10 +197,7 @@ func (r *recovering) examine(ctx context.Context, item *recovery.Item) {
 	}
 	label := item.Label()
 	question := &tarnv1.ManageQuestion{Dataset: item.GetDataset(), Create: true, Secondary: true, InPlace: true, Path: item.GetPath(), Tree: withoutContainers(label.GetTree())}
-	if question.Backup = item.IsBackup(); item.IsBackup() && !raftfsm.KeepsBackups(r.to) {
-		item.Obstacle = "the agent of " + r.to.GetName() + " needs an upgrade"
-		return
-	}
+	question.Backup = item.IsBackup()
 	answer, err := r.inquire(ctx, r.v, r.to.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Manage{Manage: question}}, durationpb.New(copiesPatience))
 	if err != nil {
 		item.Obstacle, item.Waits = r.to.GetName()+" cannot tell whether "+item.GetDataset()+" is free: "+err.Error(), true
@@ -256,9 +218,6 @@ func (s *replicas) CheckRecovery(ctx context.Context, req *tarnv1.CheckRecoveryR
 	h, _, err := upHost(v, req.GetHost())
 	if err != nil {
 		return nil, err
-	}
-	if h.GetCapabilities()[raftfsm.ArrivalCapability] != "true" {
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("the agent of "+h.GetName()+" needs an upgrade"))
 	}
 	answer, err := s.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Arrival{Arrival: req}}, durationpb.New(copiesPatience))
 	if err != nil {

@@ -324,34 +324,22 @@ func (s *replicas) ResyncReplica(ctx context.Context, req *tarnv1.GetRequest) (*
 func (s *replicas) ResetReplicaStatus(ctx context.Context, req *tarnv1.ResetStatusRequest) (*tarnv1.Replica, error) {
 	who := gate.From(ctx)
 	r, err := record[*tarnv1.Replica](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		r, err := who.Replica(v, req.GetId())
-		if err != nil {
+		if _, err := who.Replica(v, req.GetId()); err != nil {
 			return nil, err
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResetReplicaStatus{
 			ResetReplicaStatus: &raftv1.ResetReplicaStatus{Id: req.GetId(), Status: req.GetStatus()},
-		}}, checkResetKeepsData(v, r.GetStatus(), req.GetStatus())
+		}}, nil
 	}))
 	return s.respond(who, r, err)
-}
-
-// checkResetKeepsData refuses to reset a replica that is not being deleted to error_deleting. Before
-// command version 8 its host would act on that status and destroy the data.
-func checkResetKeepsData(v *raftfsm.View, from, to tarnv1.Status) error {
-	deleting := from == tarnv1.Status_STATUS_DELETING || from == tarnv1.Status_STATUS_ERROR_DELETING
-	if to != tarnv1.Status_STATUS_ERROR_DELETING || deleting || v.CommandVersion() >= raftfsm.Version8 {
-		return nil
-	}
-	return gate.Refused(cause.WouldLoseData, "status", "cannot be reset to error_deleting: its host would destroy the data; that is for what is being deleted, so delete it instead")
 }
 
 // ResetReplicaState implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) ResetReplicaState(ctx context.Context, req *tarnv1.ResetReplicaStateRequest) (*tarnv1.Replica, error) {
 	who := gate.From(ctx)
 	r, err := record[*tarnv1.Replica](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		verb := &raftv1.ResetReplicaState{Id: req.GetId(), ReplicaState: req.GetReplicaState()}
-		if v.CommandVersion() >= raftfsm.Version8 {
-			verb.Hold = durationpb.New(s.HoldReset)
+		verb := &raftv1.ResetReplicaState{
+			Id: req.GetId(), ReplicaState: req.GetReplicaState(), Hold: durationpb.New(s.HoldReset),
 		}
 		_, err := who.Replica(v, req.GetId())
 		return &raftv1.Command{Verb: &raftv1.Command_ResetReplicaState{ResetReplicaState: verb}}, err

@@ -24,6 +24,9 @@ import (
 // shorter than a client's own timeout.
 const defaultInquiry = 8 * time.Second
 
+// wrongAnswer is the error message for a host whose answer is not of the question's kind.
+const wrongAnswer = "the host's answer does not fit the question"
+
 // inquire sends a question to one host and waits for the answer, for at most wait or else
 // defaultInquiry. The error's text is meant for the API's caller.
 func (c *core) inquire(ctx context.Context, v *raftfsm.View, hostID string, question *tarnv1.Inquiry, wait *durationpb.Duration) (*tarnv1.InquiryAnswer, error) {
@@ -73,9 +76,7 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	replicas := slices.DeleteFunc(v.ReplicasOfShare(share.GetId()), ownPolicy)
 	out := &tarnv1.ShareRetention{
 		ShareId: share.GetId(), Keep: extraspec.KeepText(share, nil), Replicas: make([]*tarnv1.ReplicaRetention, len(replicas)),
-	}
-	if v.CommandVersion() >= raftfsm.Version9 {
-		out.Grace = durationpb.New(extraspec.KeepGrace)
+		Grace: durationpb.New(extraspec.KeepGrace),
 	}
 	var group errgroup.Group
 	for i, r := range replicas {
@@ -102,7 +103,7 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 // escapesTrial reports whether a member would keep its own policy if the group, or its replica r, got the one that req tries.
 func escapesTrial(v *raftfsm.View, req *tarnv1.GetShareRetentionRequest, member *tarnv1.Share, r *tarnv1.Replica) bool {
 	switch {
-	case req.Keep == nil || v.CommandVersion() < raftfsm.Version14:
+	case req.Keep == nil:
 		return false
 	case req.GetOfShare():
 		return raftfsm.HasOwnPolicy(member)
@@ -123,7 +124,7 @@ func (s *shares) previewRetention(ctx context.Context, v *raftfsm.View, r *tarnv
 	// Clone it: the answer is part of a report and must not be modified.
 	out.Preview = proto.CloneOf(answer.GetRetention())
 	if out.Preview == nil {
-		out.Error = "the host does not know this question; upgrade its agent"
+		out.Error = wrongAnswer
 	} else if missing := len(q.GetMemberReplicaIds()) - int(out.Preview.GetMembers()); missing > 0 {
 		out.Error = fmt.Sprintf("the host has not counted the snapshots of %d of the group's members", missing)
 	}

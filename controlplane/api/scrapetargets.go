@@ -67,11 +67,8 @@ func (s *monitoring) nodeTarget(ctx context.Context, server consensus.Server) *t
 		ctx, cancel := context.WithTimeout(ctx, askTarget)
 		defer cancel()
 		node := tarnv1connect.NewMonitoringServiceClient(&http.Client{Transport: s.Nodes}, "https://"+server.Addr, connect.WithReadMaxBytes(maxRequest))
-		switch target, err := node.GetScrapeTarget(ctx, &tarnv1.GetScrapeTargetRequest{}); {
-		case err == nil:
+		if target, err := node.GetScrapeTarget(ctx, &tarnv1.GetScrapeTargetRequest{}); err == nil {
 			s.nodeTargets.Store(server.ID, target)
-		case connect.CodeOf(err) == connect.CodeUnimplemented:
-			return scrapeTarget(nodeJob, server.ID, server.Addr, "")
 		}
 	}
 	if last, known := s.nodeTargets.Load(server.ID); known {
@@ -83,7 +80,7 @@ func (s *monitoring) nodeTarget(ctx context.Context, server consensus.Server) *t
 }
 
 // scrapeTarget returns the target of a process with the given advertised address and admin.listen,
-// which is empty if the process does not report it.
+// which is empty if the process has not reported it.
 //
 // An unreachable listener gets port 0, so that Prometheus alerts. Leaving it out would hide it, and with
 // its loopback address Prometheus would scrape a process of its own machine instead.
@@ -99,7 +96,7 @@ func scrapeTarget(job, name, advertised, listen string) *tarnv1.ScrapeTarget {
 	}
 	switch host, port, err := net.SplitHostPort(listen); {
 	case err != nil:
-		target.Remedy = name + " runs an older tarn, which does not report its admin listener: upgrade it"
+		target.Remedy = name + " has not reported its admin listener: run `tarn doctor` there"
 	case port == "0" || port == "":
 		target.Remedy = name + " serves its metrics on a random port: " + set("0.0.0.0:PORT")
 	case host == "" || net.ParseIP(host).IsUnspecified():

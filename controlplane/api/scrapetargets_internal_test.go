@@ -17,7 +17,7 @@ func TestScrapeTarget(t *testing.T) {
 		{agentJob, "192.0.2.1:7410", "[::1]:7411", "192.0.2.1:0", "loopback only"},
 		{nodeJob, "192.0.2.1:7400", "localhost:7401", "192.0.2.1:0", `listen = "0.0.0.0:7401" under [admin] in its controlplane.toml`},
 		{nodeJob, "192.0.2.1:7400", ":0", "192.0.2.1:0", "random port"},
-		{agentJob, "192.0.2.1:7410", "", "192.0.2.1:0", "upgrade it"},
+		{agentJob, "192.0.2.1:7410", "", "192.0.2.1:0", "tarn doctor"},
 	} {
 		got := scrapeTarget(c.job, "s1", c.advertised, c.listen)
 		if got.GetAddress() != c.address || !strings.Contains(got.GetRemedy(), c.remedy) || (got.GetRemedy() == "") != (c.remedy == "") {

@@ -297,7 +297,7 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 		if err == nil && req.GetAt() != nil {
 			verb, err = planRevert(v, req, past, whole)
 		}
-		if err == nil && req.GetAt() != nil && v.CommandVersion() >= raftfsm.Version9 {
+		if err == nil && req.GetAt() != nil {
 			verb.Members, err = s.planMemberReverts(ctx, v, share, req)
 		}
 		if owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok && err == nil && v.CheckMethod("RevertShare", "id", share) == nil {
@@ -379,13 +379,12 @@ func checkSize(share *tarnv1.Share, size int64, shrink bool, who gate.Caller) er
 func (s *shares) ResetShareStatus(ctx context.Context, req *tarnv1.ResetStatusRequest) (*tarnv1.Share, error) {
 	who := gate.From(ctx)
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		share, err := who.Share(v, req.GetId())
-		if err != nil {
+		if _, err := who.Share(v, req.GetId()); err != nil {
 			return nil, err
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResetShareStatus{ResetShareStatus: &raftv1.ResetShareStatus{
 			Id: req.GetId(), Status: req.GetStatus(),
-		}}}, checkResetKeepsData(v, v.ShareStatus(share), req.GetStatus())
+		}}}, nil
 	}))
 	return s.respond(who, share, err)
 }

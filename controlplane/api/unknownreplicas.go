@@ -139,8 +139,7 @@ func (s *replicas) AdoptUnknownReplica(ctx context.Context, req *tarnv1.UnknownR
 			return nil, err
 		}
 		found := &tarnv1.Replica{Id: u.GetReplicaId(), ShareId: u.GetShareId(), HostId: u.GetHostId(), Pool: u.GetPool()}
-		share, _ := v.Share(u.GetShareId())
-		if host, _ := v.Host(u.GetHostId()); share.GetInPlace() && raftfsm.KeepsInPlace(host) {
+		if share, _ := v.Share(u.GetShareId()); share.GetInPlace() {
 			found.Dataset = u.GetDataset()
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: &raftv1.CreateReplica{
@@ -173,9 +172,6 @@ func (s *replicas) DismissUnknownReplica(ctx context.Context, req *tarnv1.Unknow
 func (s *replicas) PurgeUnknownReplica(ctx context.Context, req *tarnv1.PurgeUnknownReplicaRequest) (*tarnv1.UnknownReplica, error) {
 	who := gate.From(ctx)
 	order, err := record[*tarnv1.PurgeOrder](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		if v.CommandVersion() < raftfsm.Version7 {
-			return nil, gate.Refused(cause.NeedsUpgrade, "replica_id", "not all nodes of the control plane can keep such an order yet: upgrade them first")
-		}
 		order, stands := v.Removal(req.GetReplicaId())
 		if !stands {
 			u, err := s.findOrphan(v, req.GetReplicaId())

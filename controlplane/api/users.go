@@ -28,12 +28,11 @@ func (s *operators) CreateUser(ctx context.Context, req *tarnv1.CreateUserReques
 	if err != nil {
 		return nil, err
 	}
-	former := req.GetFormerName() && s.State.View().CommandVersion() >= raftfsm.Version7
 	u, err := record[*tarnv1.User](s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_PutUser{PutUser: &raftv1.PutUser{
 		User: &tarnv1.User{
 			Id: idOr(req.GetId()), Name: req.GetName(), ProjectId: req.GetProjectId(), Role: req.GetRole(),
 			ExpiresAt: timestamppb.New(time.Now().Add(life)), CreatedBy: gate.From(ctx).Actor(),
-			FormerName: former,
+			FormerName: req.GetFormerName(),
 		},
 		TokenHash: token.Hash(),
 	}}}))

@@ -7,10 +7,8 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/workflow"
-	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
-	"tarn/raftfsm"
 )
 
 // nestedClient returns a client of the services that workflows use.
@@ -43,8 +41,5 @@ func (s *shareTypes) ApplyShareType(ctx context.Context, req *tarnv1.ApplyShareT
 
 // ReplicateDataset implements tarnv1connect.ShareServiceHandler.
 func (s *shares) ReplicateDataset(ctx context.Context, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
-	if workflow.NeedsOwnAccess(req) && s.State.View().CommandVersion() < raftfsm.Version14 {
-		return nil, gate.Refused(cause.NeedsUpgrade, "access", "an anonymous user, or the access of single datasets, needs 0.9 on all control-plane nodes; upgrade them")
-	}
 	return workflow.ReplicateDataset(ctx, s.asCaller, req)
 }

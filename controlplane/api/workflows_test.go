@@ -15,7 +15,6 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
-	"tarn/raftfsm"
 )
 
 // aLongTest dates a report into the future, so that its host stays punctual however long a test takes.
@@ -145,22 +144,6 @@ func TestReplaceHost(t *testing.T) {
 	}
 	if h, err := op.Hosts.EnableHost(t.Context(), &tarnv1.GetRequest{Id: old}); err != nil || h.GetDrainTarget() != nil {
 		t.Errorf("enabled, it is %v, %v", h, err)
-	}
-}
-
-// TestOlderClusterDrainsToNoTarget: an older leader would ignore the target, and choose any host.
-func TestOlderClusterDrainsToNoTarget(t *testing.T) {
-	t.Parallel()
-	s := newServerAt(t, raftfsm.Version7)
-	op := s.Operator()
-	id := s.AddHost("one", "az1")
-	s.AddHost("two", "az2")
-	before := s.Log.Proposals()
-	wantCode(t, second(op.Hosts.ReplaceHost(t.Context(), &tarnv1.ReplaceHostRequest{Id: "one", By: "two"})), connect.CodeUnimplemented)
-	wantCode(t, second(op.Replicas.GetPromotion(t.Context(), &tarnv1.GetPromotionRequest{OpId: id})), connect.CodeUnimplemented)
-	drain := &raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{Target: &tarnv1.DrainTarget{}}}}
-	if s.Log.Proposals() != before || raftfsm.VersionOf(drain) != raftfsm.Version8 {
-		t.Error("the target may reach an older node")
 	}
 }
 

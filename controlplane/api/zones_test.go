@@ -12,7 +12,6 @@ import (
 	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/raftfsm"
 )
 
 func (s *server) markDown(hostID string) {
@@ -87,10 +86,6 @@ func TestMovesAreRefused(t *testing.T) {
 	}
 	_, err := s.Member("default").Hosts.Evacuate(t.Context(), &tarnv1.MoveSharesRequest{Zone: "az1"})
 	wantCode(t, err, connect.CodePermissionDenied)
-	old := newServerAt(t, raftfsm.Version10)
-	old.AddHost("one", "az1")
-	_, err = old.Operator().Hosts.Evacuate(t.Context(), &tarnv1.MoveSharesRequest{Zone: "az1", DryRun: true})
-	wantCode(t, err, connect.CodeUnimplemented)
 }
 
 func TestLostZoneIsOneProblem(t *testing.T) {

@@ -18,8 +18,7 @@ type Begun struct {
 	At time.Time // UTC, whole seconds
 }
 
-// begunHeader starts the line of a key file that holds a Begun. Older versions of tarn read it as a
-// comment.
+// begunHeader starts the line of a key file that holds a Begun.
 const begunHeader = "# tarn rotation begun "
 
 const maxBegunBy = 255

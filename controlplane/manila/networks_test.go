@@ -1,6 +1,7 @@
 package manila_test
 
 import (
+	"maps"
 	"net/http"
 	"testing"
 
@@ -16,7 +17,9 @@ func TestManilaNetworks(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	host := apitest.HostRecord(uuid.NewString(), "one", "a")
-	host.Capabilities = map[string]string{"driver_handles_share_servers": "false,true", "tarn:vlan_tags": "trunk", "share_servers": "true"}
+	maps.Copy(host.Capabilities, map[string]string{
+		"driver_handles_share_servers": "false,true", "tarn:vlan_tags": "trunk", "share_servers": "true",
+	})
 	agent := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
 	if _, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
 		t.Fatal(err)

@@ -67,7 +67,7 @@ func TestManilaMachines(t *testing.T) {
 
 		{member, "2.95", "GET", "/v2/scheduler-stats/pools", "", http.StatusForbidden, ""},
 		{admin, "2.0", "GET", "/v2/scheduler-stats/pools", "", http.StatusOK, `{"backend":"dir","host":"one","name":"one@dir#tank","pool":"tank"}`},
-		{admin, "2.95", "GET", "/v2/scheduler-stats/pools/detail?backend=.%2A&host=tw&pool=.%2A", "", http.StatusOK, `"replication_domain":"test","replication_type":["readable"],"reserved_percentage":0,"reserved_share_extend_percentage":0,"reserved_snapshot_percentage":0,"revert_to_snapshot_support":false,"share_backend_name":"dir"`},
+		{admin, "2.95", "GET", "/v2/scheduler-stats/pools/detail?backend=.%2A&host=tw&pool=.%2A", "", http.StatusOK, `"replication_domain":"test","replication_type":["readable"],"reserved_percentage":0,"reserved_share_extend_percentage":0,"reserved_snapshot_percentage":0,"revert_to_snapshot_support":true,"share_backend_name":"dir"`},
 		{admin, "2.95", "GET", "/v2/scheduler-stats/pools?host=wo", "", http.StatusOK, `{"pools":[]}`},
 		{admin, "2.95", "GET", "/v2/scheduler-stats/pools?host=(", "", http.StatusBadRequest, "host"},
 		{admin, "2.95", "GET", "/v2/scheduler-stats/pools?share_type=readable", "", http.StatusOK, `"name":"two@dir#tank"`},

@@ -6,10 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/uuid"
-
-	"tarn/controlplane/api/apitest"
-	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -60,12 +56,7 @@ func TestManilaRefusals(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	for name, zone := range map[string]string{"one": "a", "two": "b", "three": "c"} {
-		host := apitest.HostRecord(uuid.NewString(), name, zone)
-		host.Capabilities = map[string]string{"revert_to_snapshot_support": "true"}
-		agent := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
-		if _, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
-			t.Fatal(err)
-		}
+		s.AddHost(name, zone)
 	}
 	op, admin, member := s.Operator(), s.manila(t, ""), s.manila(t, "default")
 	share, active, copied, snapshot := s.replicated("gold", map[string]string{

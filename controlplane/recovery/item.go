@@ -59,20 +59,6 @@ func (item *Item) checkEncryption() {
 	item.LosesEncryption = decrypted && !extraspec.PoolCan(to, item.pool, extraspec.EncryptsCapability)
 }
 
-// checkSpecs notes the extra specs that a share without a record cannot get back beside an older machine.
-func (item *Item) checkSpecs() {
-	if !item.IsNew() || item.IsBackup() {
-		return
-	}
-	label, oldNodes := item.Label(), item.plan.View.CommandVersion() < raftfsm.Version13
-	if extraspec.OneInstant(label.GetExtraSpecs()) && label.GetTree() != nil && (oldNodes || !raftfsm.KeepsInstants(item.plan.To)) {
-		item.DroppedSpecs = append(item.DroppedSpecs, extraspec.OneInstantKey)
-	}
-	if extraspec.PoolEncryption(label.GetExtraSpecs()) && !item.SendsRaw(item.Root()) && oldNodes {
-		item.DroppedSpecs = append(item.DroppedSpecs, extraspec.PoolEncryptionKey)
-	}
-}
-
 // IsNew reports whether the cluster has no record of its share.
 func (item *Item) IsNew() bool { return item.share == nil }
 

@@ -24,7 +24,7 @@ func (r *planner) place(item *Item, owner *tarnv1.Replica) {
 		return
 	}
 	label := c.GetLabel()
-	if item.Name = cmp.Or(item.share.GetName(), c.GetName()); raftfsm.KeepsInPlace(r.To) && (label.GetInPlace() || label.GetTree().GetContainer()) {
+	if item.Name = cmp.Or(item.share.GetName(), c.GetName()); label.GetInPlace() || label.GetTree().GetContainer() {
 		item.Dataset, item.Path = path.Join(item.pool, label.GetDataset()), cmp.Or(label.GetPath(), rootContainer(label.GetTree()).GetMountpoint())
 	}
 	for _, rep := range r.View.ReplicasOfShare(c.GetShareId()) {

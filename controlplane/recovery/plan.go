@@ -171,9 +171,6 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 	if r.Request.GetAlone() && c.GetLabel().GetTree().GetContainer() {
 		return nil, gate.Invalid("alone", "the top of %q is a parent dataset, which has no files", c.GetName())
 	}
-	if item.fresh && c.GetGuid() == 0 {
-		item.Obstacle = "the agent of " + r.From.GetName() + " needs an upgrade"
-	}
 	if !r.account(item, named) {
 		return nil, gate.Invalid("at", "%s has no such state of %q at or before %s; `tarn history SHARE` lists the states, or `tarn offsite list SHARE` on an off-site host",
 			r.From.GetName(), c.GetName(), stamp(r.Request.GetAt()))
@@ -181,7 +178,6 @@ func (r *planner) plan(c *tarnv1.StoredCopy, named []*tarnv1.StoredCopy) (*Item,
 	r.place(item, owner)
 	if item.GetKind() != tarnv1.RecoveryKind_RECOVERY_KIND_BEGUN || r.redirects(item) {
 		item.checkEncryption()
-		item.checkSpecs()
 	}
 	item.summarize(r.eachGoesOn(item))
 	return item, nil

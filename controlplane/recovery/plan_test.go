@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/api/apitest"
-	"tarn/controlplane/identity"
 	"tarn/controlplane/observe"
 	"tarn/controlplane/recovery"
 	"tarn/internal/testenv"
@@ -83,19 +82,13 @@ type site struct {
 	*apitest.Server
 	disk              []dataset
 	labelled, offsite bool
-	// older takes the receiving host's capabilities of 0.8 away.
-	older bool
 	// edit changes each copy. It may be nil.
 	edit func(*tarnv1.StoredCopy)
 }
 
 func newSite(t *testing.T) *site {
 	s := &site{Server: apitest.New(t)}
-	one := apitest.HostRecord(uuid.NewString(), "one", "az1")
-	one.Capabilities = map[string]string{raftfsm.InPlaceCapability: "true", "tarn:one_instant": "true"}
-	if _, err := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: one.GetId()})).Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: one}); err != nil {
-		t.Fatal(err)
-	}
+	s.AddHost("one", "az1")
 	s.AddHost("two", "az2")
 	return s
 }
@@ -105,9 +98,6 @@ func (s *site) plan(req *tarnv1.RecoverSharesRequest) ([]*recovery.Item, []*tarn
 	in.Seen = func(string) (*observe.HostSeen, bool) { return &observe.HostSeen{OrphansTold: true}, true }
 	in.CheckLost = func(*tarnv1.Share, *tarnv1.Replica, bool) error { return nil }
 	in.To, _ = in.View.HostByName("one")
-	if in.To = proto.CloneOf(in.To); s.older {
-		delete(in.To.Capabilities, "tarn:one_instant")
-	}
 	from, _ := in.View.HostByName("two")
 	in.From = proto.CloneOf(from)
 	in.From.Offsite = s.offsite
@@ -375,20 +365,6 @@ func (s *site) check(top dataset, req *tarnv1.RecoverSharesRequest) {
 		if wanted := below && there || d.name == top.name; wanted && comes == missing || !wanted && (i >= 0 || missing) {
 			s.T.Fatalf("%s: comes %t, missing %t\n%v\n%+v\n%s", d.name, comes, missing, req, s.disk, s.account(req))
 		}
-	}
-}
-
-func TestSpecThatAnOlderHostLacksIsNamed(t *testing.T) {
-	s := newSite(t)
-	s.labelled, s.offsite, s.older, s.disk = true, true, true, []dataset{{name: "data", states: []int{1}}}
-	s.edit = func(c *tarnv1.StoredCopy) { c.Label.ExtraSpecs = map[string]string{"tarn:one_instant": "true"} }
-	items, _, err := s.plan(ask("data", 0))
-	if err != nil {
-		t.Fatal(err)
-	}
-	plan := &tarnv1.Recovery{Shares: []*tarnv1.RecoveredShare{items[0].RecoveredShare}}
-	if recovery.Verdict(plan) != tarnv1.RecoveryVerdict_RECOVERY_VERDICT_DROPPED_SPECS {
-		t.Errorf("the verdict is %v of %v", recovery.Verdict(plan), plan)
 	}
 }
 

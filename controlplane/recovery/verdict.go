@@ -22,8 +22,6 @@ func Verdict(plan *tarnv1.Recovery) tarnv1.RecoveryVerdict {
 		return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED
 	case slices.ContainsFunc(plan.GetShares(), (*tarnv1.RecoveredShare).GetOffInstant):
 		return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT
-	case slices.ContainsFunc(plan.GetShares(), func(s *tarnv1.RecoveredShare) bool { return len(s.GetDroppedSpecs()) > 0 }):
-		return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_DROPPED_SPECS
 	}
 	return tarnv1.RecoveryVerdict_RECOVERY_VERDICT_COMPLETE
 }

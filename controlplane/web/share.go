@@ -58,8 +58,8 @@ func loadShare(v *visit) (any, error) {
 	}
 	p := &sharePage{shareRow: s, Problems: v.problemsOf(ids...)}
 	for _, load := range []func(*visit) error{p.loadSnapshots, p.loadRules, p.loadPromotions} {
-		// A public share of another project shows none of these, and older nodes keep no promotions.
-		if err := load(v); err != nil && connect.CodeOf(err) != connect.CodeNotFound && connect.CodeOf(err) != connect.CodeUnimplemented {
+		// A public share of another project shows none of these.
+		if err := load(v); err != nil && connect.CodeOf(err) != connect.CodeNotFound {
 			return nil, err
 		}
 	}

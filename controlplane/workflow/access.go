@@ -91,13 +91,6 @@ func (w wantedAccess) members() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.named)), func(name string) bool { return name == w.root })
 }
 
-// NeedsOwnAccess reports whether a request asks for an anonymous user or for the access of single datasets, which
-// releases before 0.9 lack.
-func NeedsOwnAccess(req *tarnv1.ReplicateDatasetRequest) bool {
-	w := accessOf(req)
-	return len(w.named) > 0 || w.all.GetAnonuid()+w.all.GetAnongid() != ""
-}
-
 // grantAccess gives a share and its members their extra specs and access rules. The rules of the top dataset come last,
 // so that no member has them before it has its own.
 func (r *replication) grantAccess(ctx context.Context, out *tarnv1.ReplicateDatasetResponse) error {

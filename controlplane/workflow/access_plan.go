@@ -137,9 +137,6 @@ func (r *replication) planAccess(plan *tarnv1.ReplicatePlan, ofType map[string]s
 		return nil
 	}
 	c := accessComparison{plan.GetPreview().GetFinding().GetWays(), accessOf(r.req), ofType}
-	if err := r.checkAnonymous(c); err != nil {
-		return err
-	}
 	plan.Access = c.plan()
 	err := r.accessObstacle(plan, c)
 	if rpc, ok := err.(*connect.Error); ok {
@@ -157,17 +154,6 @@ func accessPart(plan *tarnv1.ReplicatePlan) *tarnv1.ReplicatePlan {
 		ways.Exports, ways.Members = nil, nil
 	}
 	return &tarnv1.ReplicatePlan{Access: plan.GetAccess(), Preview: &tarnv1.ManagePreview{Finding: &tarnv1.ManageFinding{Ways: ways}}}
-}
-
-// checkAnonymous refuses an anonymous user that one of the two hosts would ignore.
-func (r *replication) checkAnonymous(c accessComparison) error {
-	asked := slices.ContainsFunc(c.wanted.entries(), func(a *tarnv1.ClientAccess) bool { return extraspec.HasAnonymous(specsOf(a)) })
-	for _, h := range []*tarnv1.Host{r.from, r.to} {
-		if asked && !h.GetOffsite() && h.GetCapabilities()[extraspec.AnonUIDKey] != "true" {
-			return refused(cause.NeedsUpgrade, "the agent of %s cannot choose the anonymous user yet", h.GetName()).next("upgrade tarn there")
-		}
-	}
-	return nil
 }
 
 // accessObstacle returns the reason why the adoption would change a client's access in a way that the request cannot

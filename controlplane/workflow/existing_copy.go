@@ -17,8 +17,8 @@ import (
 )
 
 // DatasetInTheWay returns the dataset that has the name of a share's new copy, or nil. That name is the request's
-// from_dataset, or else the default. It fails if the copy cannot continue from that dataset. If a host or an older node
-// gives no answer, the result is nil.
+// from_dataset, or else the default. It fails if the copy cannot continue from that dataset. If a host gives no answer,
+// the result is nil.
 func DatasetInTheWay(ctx context.Context, api *client.Client, req *tarnv1.ManageReplicaPreviewRequest) (*tarnv1.ManagePreview, error) {
 	return datasetInTheWay(ctx, api, req, "repeat the command")
 }
@@ -114,7 +114,7 @@ func (r *replication) findLocalCopy(ctx context.Context, ask *tarnv1.ManageShare
 	ask.CopyHost, ask.CopyPool, ask.OwnPaths = r.to.GetName(), r.pool, r.req.GetOwnPaths()
 	p, _ := r.api.Shares.ManageSharePreview(ctx, ask) // errors are left to the plan
 	found := p.GetCopy()
-	onPool := strings.HasPrefix(found.GetDataset(), r.pool+"/") // an older agent searches all pools, and may find the dataset itself
+	onPool := strings.HasPrefix(found.GetDataset(), r.pool+"/") // false if there is none, or it is the pool's root
 	if onPool && found.GetTakenByShareId() == "" && (found.GetDataset() == usual || isPlainCopy(found, p.GetFinding())) {
 		r.req.Copy = found.GetDataset()
 	} else {

@@ -236,15 +236,10 @@ func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*t
 		ToHost: r.target(), Allow: r.req.GetAllow(), Copy: r.req.GetCopy(), Into: r.req.GetInto(),
 		Keep: plan.GetKeep(), KeepCopy: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(), PruneEarlier: r.req.GetPruneEarlier(),
 	}
-	if len(r.req.GetAccess()) > 0 { // an older node would give the clients of allow all datasets
+	if len(r.req.GetAccess()) > 0 { // the entries include the clients of allow
 		req.WantedCopy.Allow, req.WantedCopy.Access = nil, accessOf(r.req).entries()
 	}
-	share, err := r.api.Shares.ManageShare(ctx, req)
-	if violates(err, "") { // an older node takes the policy only after the adoption
-		req.ExtraSpecs, req.PruneEarlier, req.WantedCopy = nil, false, nil
-		return r.api.Shares.ManageShare(ctx, req)
-	}
-	return share, err
+	return r.api.Shares.ManageShare(ctx, req)
 }
 
 // complete takes the steps that follow the adoption of out's share, and adds their records to out.

@@ -21,18 +21,7 @@ import (
 // plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
 // error.
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
-	keepsNames := extraspec.KeepsNames(r.req.GetKeep()) || extraspec.KeepsNames(r.req.GetKeepCopy())
-	for _, h := range []*tarnv1.Host{r.from, r.to} {
-		if r.req.GetBackup() && h.GetCapabilities()[extraspec.BackupKey] != "true" {
-			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a backup yet", h.GetName()).next("upgrade tarn there")
-		}
-		if r.req.GetOneInstant() && !h.GetOffsite() && h.GetCapabilities()[extraspec.OneInstantKey] != "true" {
-			return nil, refused(cause.NeedsUpgrade, "the agent of %s cannot keep a tree at one instant yet", h.GetName()).next("upgrade tarn there")
-		}
-		if keepsNames && h.GetCapabilities()[extraspec.KeepsNamesCapability] != "true" {
-			return nil, refused(cause.NeedsUpgrade, "the agent of %s does not know the rule keep:PREFIX yet", h.GetName()).next("upgrade tarn there")
-		}
-	}
+	r.inPlace = true // until the preview says otherwise
 	plan, err := r.planWith(ctx, "")
 	if errors.Is(err, errOwnKey) {
 		return r.planWith(ctx, encryptedSuffix)
@@ -71,7 +60,7 @@ func (r *replication) checkPoolKey(h *tarnv1.Host, pool string) error {
 	if extraspec.PoolCan(h, pool, extraspec.PoolEncryptionKey) {
 		return nil
 	}
-	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top (agents before 0.8 report none)"
+	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top"
 	if extraspec.PoolCan(h, pool, extraspec.EncryptsCapability) {
 		needs = "OpenZFS 2.2.8, 2.3.3 or later (not the development builds 2.2.99 and 2.3.99), and a key at the top of its pool"
 	}
@@ -81,7 +70,6 @@ func (r *replication) checkPoolKey(h *tarnv1.Host, pool string) error {
 
 // planWith is plan for the default types whose names end in suffix.
 func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.ReplicatePlan, error) {
-	r.inPlace = keepsInPlace(r.from) && keepsInPlace(r.to)
 	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), TypeFor(r.req.GetBackup(), r.tree != nil, true, false)+suffix)}
 	t, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
 	if err == nil && extraspec.IsBackup(t.GetExtraSpecs()) != r.req.GetBackup() {
@@ -103,19 +91,6 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	plan.Preview, err = r.preview(ctx, ask)
 	if other := r.checkKey(plan.GetPreview().GetFinding()); other != nil && r.req.GetShareType()+suffix == "" {
 		return nil, other
-	}
-	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
-		return nil, refused(cause.NeedsUpgrade, "a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
-	}
-	if r.inPlace && violates(err, "") { // an older node does not know in_place
-		r.inPlace, ask.Share.InPlace = false, false
-		plan.Preview, err = r.preview(ctx, ask)
-	}
-	if ask.TypeSpecs != nil && violates(err, "") { // an older node does not know type_specs, and needs the type
-		if _, err = EnsureShareType(ctx, r.api, ReplicatedType); err == nil {
-			ask.TypeSpecs = nil
-			plan.Preview, err = r.preview(ctx, ask)
-		}
 	}
 	if err := r.obstacle(plan.GetPreview(), err); err != nil {
 		return nil, err
@@ -166,7 +141,7 @@ func (r *replication) noteOffers(plan *tarnv1.OfferPlan) {
 
 // findInto makes the dataset that --into names the existing copy, if it has snapshots. Errors are left to the plan.
 func (r *replication) findInto(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) {
-	if r.req.GetInto() == "" || r.req.GetCopy() != "" || !r.inPlace {
+	if r.req.GetInto() == "" || r.req.GetCopy() != "" {
 		return
 	}
 	ask = proto.CloneOf(ask)
@@ -189,14 +164,12 @@ func SnapshotsOneByOne(h *tarnv1.Host) bool {
 	return h.GetCapabilities()["zfs_multi_snapshot"] == "false"
 }
 
-func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()["in_place"] == "true" }
-
 // placeCopy names a new copy, and asks its host whether that name and the share's path are free.
 func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest, plan *tarnv1.ReplicatePlan) error {
 	switch {
 	case !r.inPlace && r.req.GetInto() != "":
 		return refused(cause.Unsupported, "%s cannot stay in place, so its copy cannot be named", r.req.GetDataset()).
-			next("leave --into out, or upgrade tarn on both hosts and all control-plane nodes")
+			next("leave --into out")
 	case !r.inPlace || r.copyDataset() != "" || r.to.GetOffsite():
 		return nil
 	}
@@ -234,19 +207,10 @@ func (r *replication) preview(ctx context.Context, ask *tarnv1.ManageSharePrevie
 	if r.req.GetCopy() != NoCopy && r.req.GetInto() == "" {
 		ask.CopyHost = r.to.GetName()
 	}
-	if r.inPlace {
-		ask.NamedCopy, ask.OwnPaths = named, r.req.GetOwnPaths()
-	}
+	ask.NamedCopy, ask.OwnPaths = named, r.req.GetOwnPaths()
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
-	if ask.KeepCopy != "" && violates(err, "") { // an older node does not know keep_copy
-		ask.KeepCopy = ""
-		p, err = r.api.Shares.ManageSharePreview(ctx, ask)
-	}
 	if named == "" {
 		return p, err
-	}
-	if !r.inPlace && (p.GetCopy().GetDataset() != named || p.GetCopy().GetObstacle() != "") {
-		p, err = r.previewEach(ctx, ask, named)
 	}
 	// A recovered pool has a new root, so only its members are related to its old copy.
 	common := overlap(p.GetCopy().GetGuids(), p.GetFinding().GetGuids()) || r.tree != nil && overlap(p.GetCopy().GetMemberGuids(), p.GetFinding().GetMemberGuids())
@@ -258,22 +222,6 @@ func (r *replication) preview(ctx context.Context, ask *tarnv1.ManageSharePrevie
 
 func overlap(a, b []uint64) bool {
 	return slices.ContainsFunc(a, func(guid uint64) bool { return slices.Contains(b, guid) })
-}
-
-// previewEach examines the dataset and its named copy one after the other, as older nodes need it.
-func (r *replication) previewEach(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest, named string) (*tarnv1.ManagePreview, error) {
-	ask.CopyHost = ""
-	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
-	if err != nil {
-		return nil, err
-	}
-	ask.Share.Dataset, ask.Share.Host = named, r.to.GetName()
-	if keep := r.req.GetKeepCopy(); keep != "" {
-		ask.Share.ExtraSpecs[extraspec.KeepKey] = keep
-	}
-	there, err := r.api.Shares.ManageSharePreview(ctx, ask)
-	p.Copy = there.GetFinding()
-	return p, err
 }
 
 // obstacle returns the error for the result of a preview that does not allow the adoption, or nil.

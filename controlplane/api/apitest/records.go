@@ -28,7 +28,7 @@ func (s *Server) AddHost(name, zone string) string {
 func HostRecord(id, name, zone string) *tarnv1.Host {
 	return &tarnv1.Host{
 		Id: id, Name: name, AvailabilityZone: zone, Address: "127.0.0.1:7500", Backend: "dir", SessionId: "first",
-		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, Release: uint32(release.Current),
+		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, Release: uint32(release.Current), Capabilities: constantFlags(),
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", ReplicationDomain: "test", TotalCapacityGib: 100_000, FreeCapacityGib: 100_000,
 			ReplicationTypes: []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_READABLE},
@@ -36,6 +36,18 @@ func HostRecord(id, name, zone string) *tarnv1.Host {
 			Capabilities: map[string]string{"snapshot_support": "true"},
 		}},
 	}
+}
+
+// constantFlags returns the capabilities that do not depend on a host's storage, NFS server or network.
+func constantFlags() map[string]string {
+	flags := map[string]string{}
+	for _, name := range []string{
+		"standing_rights", "pledges", "in_place", "tree_past", "recovery", "recovery_check", "offers", "removal_check",
+		"target_check", "keeps_names", "tarn:backup", "tarn:one_instant", "tarn:anonuid", "revert_to_snapshot_support",
+	} {
+		flags[name] = "true"
+	}
+	return flags
 }
 
 // AddShareType creates a type of readable replicas with snapshot support.

@@ -68,13 +68,9 @@ func (n *Node) hostMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 		m := &tarnv1.GossipMember{
 			Id: h.GetId(), Name: h.GetName(), Role: gossip.RoleAgent.String(), Required: h.GetState() == tarnv1.HostState_HOST_STATE_UP,
 		}
-		seen, ok := n.cfg.Reports.Host(h.GetId())
-		switch {
-		case !ok:
+		if seen, ok := n.cfg.Reports.Host(h.GetId()); !ok {
 			m.Error = "has not reported to this leader yet"
-		case seen.Gossip == nil:
-			m.Error = "runs a tarn that does not know of this: upgrade it"
-		default:
+		} else {
 			setConfirmation(m, have, seen.Gossip)
 			// A host that does not gossip has nothing to confirm.
 			m.Confirmed = m.GetConfirmed() || !m.GetRunning()
