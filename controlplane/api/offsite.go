@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/recovery"
+	"tarn/controlplane/workflow"
 	"tarn/internal/cause"
 	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -54,7 +55,7 @@ func (s *replicas) planRecovery(v *raftfsm.View, who gate.Caller, req *tarnv1.Re
 		return nil, gate.Invalid("id", "is no complete off-site replica of a share or of a whole group")
 	}
 	host, pool, err := upHost(v, req.GetHost())
-	if err != nil {
+	if err = cmp.Or(err, workflow.CheckStorage(host)); err != nil {
 		return nil, err
 	}
 	owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())

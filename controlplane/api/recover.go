@@ -99,8 +99,10 @@ func (s *replicas) newRecovery(ctx context.Context, req *tarnv1.RecoverSharesReq
 		return nil, gate.Refused(cause.NotReported, "", "host %s has not reported yet: `tarn doctor` there says why", r.to.GetName())
 	case r.toPool != "" && !recovery.HasPool(r.to, r.toPool) || intoPool != "" && intoPool != r.toPool:
 		return nil, gate.Invalid("to_host", "%s has no pool %s, or the dataset is on another; `tarn pool list` has the names", r.to.GetName(), r.toPool)
+	case req.GetList():
+		return r, workflow.CheckStorage(r.from)
 	}
-	return r, nil
+	return r, cmp.Or(workflow.CheckStorage(r.from), workflow.CheckStorage(r.to))
 }
 
 // askCopies returns the host's list of its copies.
@@ -109,8 +111,8 @@ func (r *recovering) askCopies(ctx context.Context) (*tarnv1.CopiesAnswer, error
 	question := &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Copies{Copies: copies}}
 	answer, err := r.inquire(ctx, r.v, r.from.GetId(), question, durationpb.New(copiesPatience))
 	if err != nil {
-		return nil, gate.Refused(whyUnanswered(err), "", "%s does not list its copies: %s; `tarn doctor` there says more",
-			r.from.GetName(), err)
+		return nil, gate.Refused(whyUnanswered(err), "",
+			"%s does not list its copies: %s; `tarn doctor` there says more", r.from.GetName(), err)
 	}
 	return proto.CloneOf(answer.GetCopies()), nil
 }
@@ -172,7 +174,8 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 	own := map[string]string{extraspec.RevertKey: "true"}
 	maps.Copy(own, label.GetExtraSpecs())
 	maps.DeleteFunc(own, func(key, value string) bool {
-		return !slices.Contains(assignment.LabelledSpecs, key) || kind.GetExtraSpecs()[key] == value || value == "writable" || item.IsBackup()
+		restorable := slices.Contains(assignment.LabelledSpecs, key) && value != "writable" && !item.IsBackup()
+		return !restorable || kind.GetExtraSpecs()[key] == value
 	})
 	if label.GetTree() == nil || !extraspec.OneInstant(own) {
 		delete(own, extraspec.OneInstantKey)
@@ -216,7 +219,7 @@ func (s *replicas) CheckRecovery(ctx context.Context, req *tarnv1.CheckRecoveryR
 		return nil, err
 	}
 	h, _, err := upHost(v, req.GetHost())
-	if err != nil {
+	if err = cmp.Or(err, workflow.CheckStorage(h)); err != nil {
 		return nil, err
 	}
 	answer, err := s.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Arrival{Arrival: req}}, durationpb.New(copiesPatience))

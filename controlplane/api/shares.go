@@ -292,7 +292,8 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		share, err := who.Share(v, req.GetId())
 		if err == nil {
-			err = cmp.Or(checkBackup(v, "RevertShare", share), s.checkRevertKeys(v, who, share))
+			err = cmp.Or(checkBackup(v, "RevertShare", share), checkRevertStorage(v, who, share),
+				s.checkRevertKeys(v, who, share))
 		}
 		if err == nil && req.GetAt() != nil {
 			verb, err = planRevert(v, req, past, whole)

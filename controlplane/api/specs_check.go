@@ -49,6 +49,9 @@ func (p *specsPlan) preview(v *raftfsm.View, share *tarnv1.Share, specs map[stri
 	if _, err := applySpecs(p.verb.GetPromise(), specs, own); err != nil {
 		return nil, err
 	}
+	if err := checkInstantStorage(v, share, specs); err != nil {
+		return nil, err
+	}
 	next, no := v.PlanShareSpecs(p.verb)
 	if no != nil {
 		return nil, no

@@ -52,6 +52,18 @@ func hostAndPool(ctx context.Context, api *client.Client, ref string) (h *tarnv1
 		next("`tarn setup --pool %s` there adds it", pool)
 }
 
+// CheckStorage refuses a host whose storage did not answer when its agent registered. Such an agent names its engine,
+// but neither its version nor what it can do, and registers again once a pool works.
+func CheckStorage(h *tarnv1.Host) error {
+	_, hasEngine := h.GetCapabilities()["storage_engine"]
+	_, hasVersion := h.GetCapabilities()["storage_version"]
+	if hasVersion || !hasEngine {
+		return nil
+	}
+	const text = "the storage of host %s does not answer: `tarn doctor` there says why"
+	return refused(cause.HostDown, text, h.GetName()).err
+}
+
 func poolOf(h *tarnv1.Host, name string) *tarnv1.Pool {
 	for _, p := range h.GetPools() {
 		if p.GetName() == name {

@@ -21,6 +21,9 @@ import (
 // plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
 // error.
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
+	if err := cmp.Or(CheckStorage(r.from), CheckStorage(r.to)); err != nil {
+		return nil, err
+	}
 	r.inPlace = true // until the preview says otherwise
 	plan, err := r.planWith(ctx, "")
 	if errors.Is(err, errOwnKey) {
@@ -59,6 +62,9 @@ func (r *replication) checkKey(found *tarnv1.ManageFinding) error {
 func (r *replication) checkPoolKey(h *tarnv1.Host, pool string) error {
 	if extraspec.PoolCan(h, pool, extraspec.PoolEncryptionKey) {
 		return nil
+	}
+	if err := CheckStorage(h); err != nil {
+		return err
 	}
 	place, needs := strings.TrimSuffix(h.GetName()+"#"+pool, "#"), "a pool that is encrypted at its top"
 	if extraspec.PoolCan(h, pool, extraspec.EncryptsCapability) {
