@@ -249,12 +249,9 @@ func (c Client) Remove(ctx context.Context, mountpoint string) error {
 	return err
 }
 
-// Suspend has the helper call endpoint.Host.Suspend. The helper of an earlier release removes the export instead.
+// Suspend has the helper call endpoint.Host.Suspend.
 func (c Client) Suspend(ctx context.Context, mountpoint string) error {
-	a, err := c.do(ctx, call{Verb: verbSuspend, Args: []string{mountpoint}})
-	if a.Refused != "" {
-		return c.Remove(ctx, mountpoint)
-	}
+	_, err := c.do(ctx, call{Verb: verbSuspend, Args: []string{mountpoint}})
 	return err
 }
 
@@ -307,15 +304,8 @@ func encodeAll[M proto.Message](all []M) ([][]byte, error) {
 	return out, nil
 }
 
-// Permits implements zfs.Launcher. A helper from before 0.7 refuses the question itself, even about a command that every
-// policy allows. That says nothing about args.
+// Permits implements zfs.Launcher.
 func (c Client) Permits(ctx context.Context, args []string) error {
-	a, err := c.do(ctx, call{Verb: verbPermits, Args: args})
-	if a.Refused == "" {
-		return err
-	}
-	if allowed, _ := c.do(ctx, call{Verb: verbPermits, Args: []string{"version"}}); allowed.Refused != "" {
-		return nil
-	}
+	_, err := c.do(ctx, call{Verb: verbPermits, Args: args})
 	return err
 }

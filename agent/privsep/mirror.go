@@ -12,7 +12,6 @@ import (
 
 	"tarn/agent/mirror"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 // mirror handles the verbs of the engine of writable shares. Their only argument is the mountpoint of
@@ -115,9 +114,7 @@ func (m Mirror) Connect(ctx context.Context, mountpoint string, purpose mirror.P
 	case mirror.ForHealer:
 		return m.connect(ctx, verbMirrorHeal, mountpoint)
 	case mirror.ForBacklog:
-		if conn, err := m.connect(ctx, verbMirrorBacklog, mountpoint); !errors.Is(err, zfs.ErrPermission) { // the refusal of an older helper
-			return conn, err
-		}
+		return m.connect(ctx, verbMirrorBacklog, mountpoint)
 	}
 	return m.connect(ctx, verbMirrorConnect, mountpoint)
 }

@@ -118,7 +118,6 @@ func TestRefusalsAreTold(t *testing.T) {
 	}
 }
 
-// A helper for dead-men starts nothing else.
 func TestPermits(t *testing.T) {
 	destroy := []string{"destroy", "-r", "tank/home"}
 	c := helper(t, `echo never`)
@@ -128,30 +127,9 @@ func TestPermits(t *testing.T) {
 	if err := c.Permits(t.Context(), []string{"version"}); err != nil {
 		t.Errorf("an allowed command: %v", err)
 	}
-	if err := refusingHelper(t).Permits(t.Context(), destroy); err != nil {
-		t.Errorf("a helper that does not know the question: %v", err)
-	}
 }
 
-// refusingHelper answers each call as a helper answers a verb that it does not know.
-func refusingHelper(t *testing.T) Client {
-	path := filepath.Join(t.TempDir(), "s")
-	socket, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { socket.Close() })
-	go func() {
-		for conn, err := socket.AcceptUnix(); err == nil; conn, err = socket.AcceptUnix() {
-			if _, _, err := receive(conn); err == nil {
-				_ = send(conn, answer{Refused: "unknown"})
-			}
-			conn.Close()
-		}
-	}()
-	return Client{Socket: path}
-}
-
+// A helper for dead-men starts nothing else.
 func TestDeadmanOnly(t *testing.T) {
 	c := serve(t, Config{
 		Policy: policy(), UID: uint32(os.Getuid()), DeadmanOnly: true, Deadman: []string{"sh", "-c", "read line; echo got $line"}, Logger: testLog(t),

@@ -30,25 +30,18 @@ type Targets Client
 
 // Start starts a replica's target.
 func (t Targets) Start(ctx context.Context, replica, name string) error {
-	return t.call(ctx, verbTargetStart, replica, name)
+	_, err := Client(t).do(ctx, call{Verb: verbTargetStart, Args: []string{replica, name}})
+	return err
 }
 
 // Stop stops a replica's target.
 func (t Targets) Stop(ctx context.Context, replica string) error {
-	return t.call(ctx, verbTargetStop, replica, "")
+	_, err := Client(t).do(ctx, call{Verb: verbTargetStop, Args: []string{replica, ""}})
+	return err
 }
 
 // Unbound names the containers that are not bound to a replica's target.
 func (t Targets) Unbound(ctx context.Context, replica string, mountpoints []string) ([]string, error) {
 	a, err := Client(t).do(ctx, call{Verb: verbUnbound, Args: append([]string{replica}, mountpoints...)})
 	return a.Holders, err
-}
-
-// call ignores a refusal: a helper that is not upgraded yet knows no targets, and must not block an unmount.
-func (t Targets) call(ctx context.Context, verb string, args ...string) error {
-	a, err := Client(t).do(ctx, call{Verb: verb, Args: args})
-	if a.Refused != "" {
-		return nil
-	}
-	return err
 }

@@ -22,12 +22,11 @@ type hiddenSearch struct {
 
 // hiddenFiles returns TreeSurvey.hidden_files. The last result stands if a search fails, and during a promotion.
 func (t *Trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment, in treediff.Input) string {
-	last, member := t.hidden[group.GetReplicaId()], t.mountedMember(in)
-	if member == "" || group.GetPreparingOpId() != "" || time.Since(last.at) < hiddenEvery {
+	last := t.hidden[group.GetReplicaId()]
+	if !t.hasMountedMember(in) || group.GetPreparingOpId() != "" || time.Since(last.at) < hiddenEvery {
 		return last.found
 	}
-	// Without a claimed replica, an older helper would answer with a Refusal.
-	err := t.places.Do(ctx, inplace.CheckHidden, inplace.Place{Replica: member, Dataset: group.GetPool(), Tree: group.GetGroupId()})
+	err := t.places.Do(ctx, inplace.CheckHidden, inplace.Place{Dataset: group.GetPool(), Tree: group.GetGroupId()})
 	if why, hidden := errors.AsType[inplace.Refusal](err); hidden || err == nil {
 		last.found = strings.ToValidUTF8(string(why), "?")
 	}
@@ -36,12 +35,11 @@ func (t *Trees) hiddenFiles(ctx context.Context, group *tarnv1.Assignment, in tr
 	return last.found
 }
 
-// mountedMember returns the replica of any mounted member, or "".
-func (t *Trees) mountedMember(in treediff.Input) string {
+func (t *Trees) hasMountedMember(in treediff.Input) bool {
 	for id := range in.Members {
 		if t.workers.Report(id).GetMountpoint() != "" {
-			return id
+			return true
 		}
 	}
-	return ""
+	return false
 }
