@@ -93,7 +93,7 @@ type host struct {
 	stop            func()
 
 	off         bool
-	older       bool // it does not know the question about its backlog
+	passesOn    bool // its brick gets the questions for the host
 	established bool
 	notOwner    bool // only the owner is told the root directory
 	service     *tarnv1.Endpoint
@@ -168,7 +168,7 @@ func (h *host) dial(ctx context.Context, _, to string, purpose mirror.Purpose) (
 	if c.cuts[way] || h.off || way[1].off || purpose == mirror.ForHealer && slices.Contains(c.noHealers, h) {
 		return nil, errors.New("cut")
 	}
-	if purpose == mirror.ForBacklog && way[1].older {
+	if purpose == mirror.ForBacklog && way[1].passesOn {
 		purpose = mirror.ForClients
 	}
 	conn, err := way[1].engine.Connect(ctx, way[1].mount, purpose)

@@ -266,15 +266,15 @@ func (h *host) markAhead(names ...string) {
 	}
 }
 
-func TestOlderHostAgreesToNoRemoval(t *testing.T) {
-	c, a, _, _ := three(t, func(c *cluster) { c.hosts[1].older = true })
+func TestAnswerOfABrickAllowsNoRemoval(t *testing.T) {
+	c, a, _, _ := three(t, func(c *cluster) { c.hosts[1].passesOn = true })
 	a.create("file", "data")
 	for slot, h := range c.hosts {
 		conn, err := a.replica().ask(c.ctx, slot, mayRemove, slot, rootID, "file")
 		if err == nil {
 			conn.Close()
 		}
-		if (err != nil) != h.older {
+		if (err != nil) != h.passesOn {
 			t.Errorf("%s answers %v", h.ip, err)
 		}
 	}

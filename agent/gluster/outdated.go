@@ -26,7 +26,7 @@ const (
 	isHealed
 	// mayRemove asks whether a name may be removed from the brick. Its texts are the fields of an entry.
 	mayRemove
-	// mayHeal is mayRemove for an ordinary heal, which must also work beside an older host.
+	// mayHeal is mayRemove for an ordinary heal, which may also remove a directory, or a name that is gone.
 	mayHeal
 )
 
@@ -54,8 +54,8 @@ func (r *replica) outdatedSlot() (slot int) {
 	return slot
 }
 
-// ask returns the connection on which the host of a slot has said yes. The question is a ping with arguments. An older host
-// passes that to its brick, whose answer reads as yes, except for mayRemove: only a host's own answer repeats the question.
+// ask returns the connection on which the host of a slot has said yes. The question is a ping with arguments, and the
+// answer repeats it.
 func (r *replica) ask(ctx context.Context, slot int, q question, about int, texts ...string) (net.Conn, error) {
 	var asked string
 	r.locked(func() { asked = r.member(slot) })
@@ -70,7 +70,7 @@ func (r *replica) ask(ctx context.Context, slot int, q question, about int, text
 	}
 	_ = writeRecord(conn, ping) // the read fails, too
 	record, err := readRecord(conn)
-	if answer, _ := decodeReply(record); err == nil && answer.result == 0 && (q != mayRemove || question(answer.errno) == q) {
+	if answer, _ := decodeReply(record); err == nil && answer.result == 0 && question(answer.errno) == q {
 		return conn, nil
 	}
 	if _ = conn.Close(); err != nil {

@@ -82,14 +82,6 @@ func TestAcknowledgedChangeOutlivesItsHead(t *testing.T) {
 	}
 }
 
-func TestHostGoesOnBesideAnOlderOne(t *testing.T) {
-	c, a, b, z := three(t, func(c *cluster) { c.hosts[1].older = true })
-	file := a.create("file", "old")
-	c.kill(z)
-	c.must(a.client().write(c.ctx, file, 0, "new"))
-	b.stores("file", "new")
-}
-
 // The window that remains. A rename has reached only the brick of a when all hosts die, and its client repeats it. GlusterFS
 // heals both names as links of one file, and a rename between such links succeeds without a change. No content is lost.
 func TestRepeatedRenameKeepsTheOldName(t *testing.T) {

@@ -32,7 +32,7 @@ type Engine interface {
 	Connect(ctx context.Context, mountpoint string, purpose Purpose) (net.Conn, error)
 }
 
-// Purpose is the use of a connection to a brick. An older host takes one that it does not know for ForClients.
+// Purpose is the use of a connection to a brick.
 type Purpose string
 
 // The purposes. In a request of the relay, each is a parameter with the value true.

@@ -42,7 +42,7 @@ func (w *Worker) lookForContainers(ctx context.Context) {
 		last.op, last.labels = "", nil
 		return
 	}
-	if last.op != op { // a leader that hears nothing takes the agent for an old one, and goes on after a few seconds
+	if last.op != op { // the search may be slow, and a leader that hears nothing goes on after a few seconds
 		w.use.found, w.use.at = &tarnv1.InUse{OpId: op, By: []string{"tarn's search for containers"}}, time.Time{}
 		w.report()
 	}

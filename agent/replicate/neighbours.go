@@ -201,8 +201,8 @@ func (w *Worker) finishResync() {
 }
 
 // holdsEnough reports whether the replica has all data written before the resync was requested.
-// Normally the source names a snapshot that is sufficient. A source of an older build does not, so it
-// is also enough that the head equaled the live data at some time after the request.
+// Normally the source names a snapshot that is sufficient. But the source may not hear of the request, and a slow copy
+// may skip all the named snapshots. So it is also enough that the head equaled the live data after the request.
 func (w *Worker) holdsEnough() bool {
 	for _, guid := range w.resync.enough {
 		if v, here := w.s.f.versions.Find(guid); here && w.s.survivesFailover(v) {

@@ -99,8 +99,8 @@ func TestResyncOutlastsRestarts(t *testing.T) {
 	}
 }
 
-// TestResyncWithAnOlderOwner goes by the clock: such an owner does not hear of the resync.
-func TestResyncWithAnOlderOwner(t *testing.T) {
+// An owner that is cut off from the leader does not hear of a resync. Then the clock decides.
+func TestResyncThatTheOwnerDoesNotHearOf(t *testing.T) {
 	c, a, b := pair(t)
 	c.until("in sync", inSync(a, b))
 	a.write("before\n")

@@ -63,9 +63,6 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 	var last stream.LastWrite
 	if fork, ok := errors.AsType[*stream.ForkError](answer); ok {
 		last = fork.LastWrite
-	} else if w.feed.follow != nil { // a source of a released build reports only its newest snapshot
-		seen, _ := w.feed.follow.Seen()
-		last = stream.LastWrite{GUID: seen.GUID, Created: seen.Created}
 	}
 	w.s.pruned = last.Pruned && !w.s.neverFollowed && w.s.f.marks.Role == inventory.RoleReplica && w.s.isAsSent(w.s.f.versions.After(common))
 	switch {

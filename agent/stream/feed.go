@@ -26,7 +26,7 @@ type Seen struct {
 	// have been equal to the snapshot, on this host's monotonic clock. Zero: never.
 	AsOf  time.Time
 	Dirty int64 // bytes written since; -1 unknown
-	// Resynced is Head.Resynced. Sources that run older builds do not send it.
+	// Resynced is Head.Resynced.
 	Resynced map[string]uint64
 	// Properties is the serial of the share's properties; 0 unknown.
 	Properties uint64

@@ -17,8 +17,7 @@ func (s *Server) tellInstance(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set(headerInstance, s.instance)
 }
 
-// AskInstance returns the connection's state, and a random text that differs between any two Servers. An agent before
-// 0.9 answers with "".
+// AskInstance returns the connection's state, and a random text that differs between any two Servers.
 func AskInstance(ctx context.Context, config *tls.Config, address string) (peer tls.ConnectionState, instance string, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+pathInstance, nil)
 	if err != nil {

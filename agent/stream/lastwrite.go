@@ -26,8 +26,7 @@ type LastWrite struct {
 	Pruned bool `json:"pruned,omitempty"`
 }
 
-// ForkError wraps a DivergedError or ErrNoCommon and adds the source's last write. Released builds do
-// not send a last write.
+// ForkError wraps a DivergedError or ErrNoCommon and adds the source's last write.
 type ForkError struct {
 	Err       error
 	LastWrite LastWrite

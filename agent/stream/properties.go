@@ -17,7 +17,7 @@ type Properties struct {
 	// Serial changes whenever Values do. The source's heads include it, so that followers know when to
 	// fetch the properties again.
 	Serial uint64 `json:"serial"`
-	// Values are untrusted input. They are nil if the source's build does not send properties.
+	// Values are untrusted input. They are nil if the source's Grant has no Properties.
 	Values map[string]string `json:"values"`
 }
 
@@ -72,16 +72,12 @@ func (c *Client) Properties(ctx context.Context, req Request) (answer Properties
 		return answer, err
 	}
 	defer drainAndClose(resp.Body)
-	switch {
-	case resp.StatusCode == http.StatusOK:
-		err = json.NewDecoder(io.LimitReader(resp.Body, maxPropertiesBody)).Decode(&answer)
-		if err != nil {
-			err = fmt.Errorf("read the share's properties: %v: %w", err, ErrUnreachable)
-		}
-	case resp.StatusCode == http.StatusNotFound && resp.Header.Get("Content-Type") != "application/json":
-		// A released build does not know the path.
-	default:
+	if resp.StatusCode != http.StatusOK {
 		_, err = stepOf(resp)
+		return answer, err
 	}
-	return answer, err
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxPropertiesBody)).Decode(&answer); err != nil {
+		return answer, fmt.Errorf("read the share's properties: %v: %w", err, ErrUnreachable)
+	}
+	return answer, nil
 }

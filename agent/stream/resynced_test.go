@@ -3,15 +3,11 @@ package stream
 import (
 	"maps"
 	"net/http"
-	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 )
 
-// TestResyncsAreToldToWhoKnowsThem: agents of older builds refuse answers with fields that
-// they do not know.
-func TestResyncsAreToldToWhoKnowsThem(t *testing.T) {
+func TestResyncsAreTold(t *testing.T) {
 	r := newRig(t, time.Minute, nil)
 	told := head("a", 1, time.Now(), 0, "peer")
 	told.Resynced = map[string]uint64{"b": 3}
@@ -20,9 +16,28 @@ func TestResyncsAreToldToWhoKnowsThem(t *testing.T) {
 	if err != nil || len(a.Heads) != 1 || !maps.Equal(a.Heads[0].Resynced, told.Resynced) {
 		t.Errorf("told %+v, %v", a.Heads, err)
 	}
-	old := httptest.NewRecorder()
-	r.server.ServeHTTP(old, httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathHeads, strings.NewReader(`{"boot":0,"since":0,"max_wait_ms":0}`)))
-	if text := old.Body.String(); old.Code != http.StatusOK || !strings.Contains(text, `"guid"`) || strings.Contains(text, "resynced") {
-		t.Errorf("an older agent is told %d %s", old.Code, text)
+}
+
+// No server of this release reads these headers, so no other test would miss them.
+func TestPollHasTheHeadersThatASourceOf09Reads(t *testing.T) {
+	r := newRig(t, time.Minute, nil)
+	var sent http.Header
+	via := &http.Client{Transport: roundTripper(func(req *http.Request) (*http.Response, error) {
+		sent = req.Header
+		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
+	})}
+	resp, err := r.client.post(t.Context(), via, r.src, pathHeads, headsBody{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	drainAndClose(resp.Body)
+	for _, name := range []string{"Tarn-Resync", "Tarn-Properties", "Tarn-Roll-Call", "Tarn-Stop", "Tarn-Ticket"} {
+		if sent.Get(name) == "" {
+			t.Errorf("a poll lacks %s", name)
+		}
 	}
 }
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }

@@ -178,28 +178,13 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 	}
 	s.notePoll(peer, begun)
 	var tickets <-chan issued
-	if s.cfg.Tickets != nil && r.Header.Get(headerTicket) != "" {
+	if s.cfg.Tickets != nil {
 		tickets = s.cfg.Tickets.polled(peer, req.Pledges)
 	}
 	a, ok := s.waitHeads(r.Context(), peer, req, tickets)
 	if !ok {
 		s.notePoll(peer, time.Time{})
 		return
-	}
-	knowsResync, knowsProperties := r.Header.Get(headerResync) != "", r.Header.Get(headerProperties) != ""
-	for i := range a.Heads {
-		if !knowsResync {
-			a.Heads[i].Resynced = nil
-		}
-		if !knowsProperties {
-			a.Heads[i].Properties = 0
-		}
-		if r.Header.Get(headerRollCall) == "" {
-			a.Heads[i].RollCall = 0
-		}
-		if r.Header.Get(headerStop) == "" {
-			a.Heads[i].StoppedBy = ""
-		}
 	}
 	a.Held = int64(time.Since(begun))
 	w.Header().Set("Content-Type", "application/json")

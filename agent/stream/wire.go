@@ -31,24 +31,16 @@ const (
 	headerStep     = "Tarn-Step"
 	headerResult   = "Tarn-Result"
 	headerPlain    = "Tarn-Plain"
-	// headerResync on a poll announces that the client understands wireHead.Resynced. Older clients
-	// reject that field.
-	headerResync = "Tarn-Resync"
-	// headerProperties announces the same for wireHead.Properties.
-	headerProperties = "Tarn-Properties"
-	// headerRollCall announces the same for wireHead.RollCall.
-	headerRollCall = "Tarn-Roll-Call"
-	// headerStop announces the same for wireHead.StoppedBy.
-	headerStop = "Tarn-Stop"
-	// headerTicket announces the same for headsAnswer.Ticket.
-	headerTicket = "Tarn-Ticket"
-	// headerUnfit carries an Unfit in a pull. Older sources reject unknown fields in the body.
+	// headerUnfit carries an Unfit in a pull.
 	headerUnfit = "Tarn-Unfit"
-	// headerUntil carries Request.Until, likewise.
+	// headerUntil carries Request.Until.
 	headerUntil = "Tarn-Until"
 	// headerLastWrite carries a LastWrite in a response that reports forked histories.
 	headerLastWrite = "Tarn-Last-Write"
 )
+
+// pollHeaders must be set in a poll, or a source of 0.9 leaves out the ticket and the optional fields of wireHead.
+var pollHeaders = []string{"Tarn-Resync", "Tarn-Properties", "Tarn-Roll-Call", "Tarn-Stop", "Tarn-Ticket"}
 
 // Kinds of a Step.
 const (
@@ -179,13 +171,13 @@ type wireHead struct {
 	// Age is the nanoseconds since the live data were known to equal the head, or -1 if never.
 	Age   int64 `json:"age_ns"`
 	Dirty int64 `json:"dirty"`
-	// Resynced is Head.Resynced. It is sent only to clients that set headerResync.
+	// Resynced is Head.Resynced.
 	Resynced map[string]uint64 `json:"resynced,omitempty"`
-	// Properties is Properties.Serial. It is sent only to clients that set headerProperties.
+	// Properties is Properties.Serial.
 	Properties uint64 `json:"properties,omitempty"`
-	// RollCall changes with each Board.CallRoll. It is sent only to clients that set headerRollCall.
+	// RollCall changes with each Board.CallRoll.
 	RollCall uint64 `json:"roll_call,omitempty"`
-	// StoppedBy is the session of Board.Stop. It is sent only to clients that set headerStop.
+	// StoppedBy is the session of Board.Stop.
 	StoppedBy string `json:"stopped_by,omitempty"`
 }
 
