@@ -34,12 +34,10 @@ func (a *Agent) runSuperseded(ctx context.Context) error {
 	})
 }
 
-// reportSuperseded tells the control plane that this machine is a superseded clone. It uses an
-// unregistered session id, so that even a leader of an older release cannot mistake the report for one
-// of the real host.
+// reportSuperseded tells the control plane that this machine is a superseded clone.
 func (a *Agent) reportSuperseded(ctx context.Context, sequence uint64) {
 	_, err := call(ctx, a.control, "Report", hostparts.CallTimeout, a.control.Report, &tarnv1.ReportRequest{
-		HostId: a.control.host, SessionId: "another life, " + a.control.session, Sequence: sequence, AnotherLife: true,
+		HostId: a.control.host, SessionId: a.control.session, Sequence: sequence, AnotherLife: true,
 	})
 	if err != nil && ctx.Err() == nil {
 		a.cfg.Logger.Warn("control plane could not be told of this life", "err", err)

@@ -18,6 +18,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/conf"
 	"tarn/controlplane/identity"
@@ -59,7 +60,7 @@ type plane struct {
 	revoked     *tarnv1.Revocations
 	away        bool           // nobody is registered
 	mistaken    bool           // tells of changes of another set, to whoever takes changes
-	lives       *observe.Lives // nil: of a release that does not tell lives apart
+	lives       *observe.Lives // nil in the tests that have no copy of an agent
 	asked       *tarnv1.RenewLeaseRequest
 	issued      []byte // token of the last answer
 }
@@ -150,7 +151,9 @@ func (p *plane) Report(_ context.Context, req *tarnv1.ReportRequest) (*tarnv1.Re
 			open = append(open, proto.CloneOf(p.inquiry))
 		}
 	})
-	return &tarnv1.ReportResponse{WantFull: full, Inquiries: open, Revocations: revoked}, nil
+	return &tarnv1.ReportResponse{
+		WantFull: full, Inquiries: open, Revocations: revoked, SentAt: timestamppb.Now(), PeerClockDiffers: new(false),
+	}, nil
 }
 
 func (p *plane) RenewLease(_ context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {

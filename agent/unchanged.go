@@ -24,21 +24,22 @@ type leadersReports struct {
 	byReplica map[string]*tarnv1.ReplicaReport
 	left      int       // reports that may still be abridged
 	turn      time.Time // when the leader wants all replicas named; zero if it has not asked
-	// understood is true if the leader that answered last takes abridged reports.
-	understood bool
 }
 
 // abridge removes the replicas that the leader knows from a full report. It records the others as known.
 func (l *leadersReports) abridge(req *tarnv1.ReportRequest, now time.Time, assignment func(replicaID string) *tarnv1.Assignment) {
 	if !l.turn.IsZero() && !now.Before(l.turn) {
-		*l = leadersReports{understood: l.understood}
+		*l = leadersReports{}
 	}
 	switch {
 	case req.GetFull() && l.mayAbridge(req.GetReplicas()):
 		req.Full, req.RestUnchanged = false, true
 		l.left--
 	case req.GetFull():
-		*l = leadersReports{byReplica: make(map[string]*tarnv1.ReplicaReport, len(req.GetReplicas())), left: fullEvery + rand.N(fullEvery), understood: l.understood}
+		*l = leadersReports{
+			byReplica: make(map[string]*tarnv1.ReplicaReport, len(req.GetReplicas())),
+			left:      fullEvery + rand.N(fullEvery),
+		}
 	case l.byReplica == nil:
 		return
 	}
@@ -63,15 +64,12 @@ func (l *leadersReports) mayAbridge(all []*tarnv1.ReplicaReport) bool {
 			known++
 		}
 	}
-	return l.understood && l.byReplica != nil && known == len(l.byReplica) && l.left > 0
+	return l.byReplica != nil && known == len(l.byReplica) && l.left > 0
 }
 
 // answered takes the leader's response to a report.
 func (l *leadersReports) answered(resp *tarnv1.ReportResponse, now time.Time) {
-	switch l.understood = resp.GetTakesUnchanged(); {
-	case !l.understood:
-		*l = leadersReports{}
-	case resp.GetWantFull() && l.byReplica != nil && l.turn.IsZero():
+	if resp.GetWantFull() && l.byReplica != nil && l.turn.IsZero() {
 		l.turn = now.Add(resp.GetFullAfter().AsDuration())
 	}
 }

@@ -16,7 +16,6 @@ import (
 type reportLine struct {
 	known    leadersReports
 	leader   *observe.State
-	older    bool // the leader does not understand abridged reports
 	now      time.Time
 	sequence uint64
 	named    int // replicas in all reports
@@ -43,8 +42,8 @@ func (l *reportLine) send(replicas map[string]*tarnv1.ReplicaReport, loseRequest
 	l.known.abridge(req, l.now, func(string) *tarnv1.Assignment { return &tarnv1.Assignment{Rpo: durationpb.New(time.Minute)} })
 	l.named += len(req.GetReplicas())
 	var resp *tarnv1.ReportResponse
-	if req.RestUnchanged = req.GetRestUnchanged() && !l.older; !loseRequest {
-		resp = &tarnv1.ReportResponse{WantFull: l.leader.Report(req, l.now), TakesUnchanged: !l.older}
+	if !loseRequest {
+		resp = &tarnv1.ReportResponse{WantFull: l.leader.Report(req, l.now)}
 	}
 	if loseRequest || loseResponse {
 		l.known.failed(req)
@@ -74,7 +73,6 @@ func TestAbridgedReportsTellTheTruth(t *testing.T) {
 			replicas[id].HeadGuid++
 		case step%101 == 0:
 			l.leader.Lead(l.now)
-			l.older = rnd.IntN(3) == 0
 		default:
 			replicas[id].Lag, replicas[id].LagBytes = durationpb.New(time.Duration(rnd.IntN(9000))*time.Millisecond), int64(rnd.IntN(5)/4)
 		}
@@ -108,7 +106,7 @@ func TestHostNamesAllReplicasAtItsTurn(t *testing.T) {
 	l := newReportLine(t)
 	replicas := map[string]*tarnv1.ReplicaReport{"a": idleCopy("a", time.Second)}
 	l.send(replicas, false, false)
-	l.known.answered(&tarnv1.ReportResponse{WantFull: true, TakesUnchanged: true, FullAfter: durationpb.New(7 * time.Second)}, l.now)
+	l.known.answered(&tarnv1.ReportResponse{WantFull: true, FullAfter: durationpb.New(7 * time.Second)}, l.now)
 	begun := l.now
 	for _, want := range []struct {
 		after time.Duration

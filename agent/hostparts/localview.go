@@ -35,7 +35,7 @@ type LocalView struct {
 	// Behind has, for each copy on an imported pool, its lag beyond one interval of snapshots. It is the longest duration
 	// during a transfer, or if the lag is unknown. It is 0 in the pause after a turn.
 	Behind []time.Duration
-	// BehindNames has the share of each of those copies. An agent before 0.8 leaves it empty.
+	// BehindNames has the share of each of those copies.
 	BehindNames []string
 	// Closings are the replicas that were lately mounted writable without a right.
 	Closings []pools.Closing

@@ -22,7 +22,6 @@ type chained struct {
 	issued []byte // with the last answer that arrived
 	lose   bool   // answers get lost
 	stray  bool   // answers carry another nonce
-	old    bool   // of a release without tokens
 	over   bool   // another life goes on
 	asked  int
 
@@ -58,9 +57,8 @@ func (c *chained) RenewLease(_ context.Context, req *tarnv1.RenewLeaseRequest) (
 		return resp, nil
 	case c.over:
 		return resp, nil
-	case !c.old:
-		resp.Token, c.issued = token, token
 	}
+	resp.Token, c.issued = token, token
 	resp.Granted = req.GetShares()
 	return resp, nil
 }
@@ -95,7 +93,7 @@ func TestTokensAreOfTheAnswersThatWereWaitedFor(t *testing.T) {
 		k.Want([]Share{share("a", 1)})
 		for _, change := range []func(){
 			func() {}, func() { leader.lose = true }, func() { leader.lose = false },
-			func() { leader.stray = true }, func() { leader.stray = false }, func() { leader.old = true }, func() { leader.old = false },
+			func() { leader.stray = true }, func() { leader.stray = false },
 		} {
 			leader.with(change)
 			time.Sleep(3 * every)

@@ -132,10 +132,7 @@ func (k *Keeper) recordSession(resp *tarnv1.RenewLeaseResponse) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if token := resp.GetToken(); len(token) > 0 { // a leader of an older release sends none
-		k.token = token
-	}
-	k.grace = resp.GetGrace().AsDuration()
+	k.token, k.grace = resp.GetToken(), resp.GetGrace().AsDuration()
 }
 
 // request returns a request with a new nonce, for all wanted shares or only for those that are not

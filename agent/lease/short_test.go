@@ -8,7 +8,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// revisedLeader grants everything. Without a revision it is a leader of an older release.
+// revisedLeader grants everything.
 type revisedLeader struct {
 	revision []byte
 	named    int // shares in the last request
@@ -30,7 +30,7 @@ func TestShortRenewals(t *testing.T) {
 	}{
 		{"the first", "a", 1, 1, 1}, {"unchanged", "a", 1, 0, 1}, {"another epoch is wanted", "a", 2, 1, 1},
 		{"new assignments", "b", 2, 0, 0}, {"after them", "b", 2, 1, 1},
-		{"an older leader", "", 2, 0, 0}, {"after that", "", 2, 1, 1}, {"and again", "", 2, 1, 1},
+		{"no revision", "", 2, 0, 0}, {"after that", "", 2, 1, 1}, {"and again", "", 2, 1, 1},
 	} {
 		leader := &revisedLeader{revision: []byte(step.revision)}
 		resp, again, err := last.Renew(t.Context(), leader, &tarnv1.RenewLeaseRequest{Shares: []*tarnv1.LeaseShare{{ShareId: "s", ReplicaId: "r", Epoch: step.epoch}}})

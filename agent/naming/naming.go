@@ -62,7 +62,7 @@ func NewRound(shape uint32) uint64 {
 	return uint64(shape)*roundsPerShape + rand.Uint64N(roundsPerShape)
 }
 
-// ShapeOf returns the digest that a round begins with. It is 0 for the rounds of older agents.
+// ShapeOf returns the digest that a round begins with. It is 0 for the stored rounds of 0.8.
 func ShapeOf(round uint64) uint32 {
 	if shape := round / roundsPerShape; shape >= asof.FirstShape && shape < 10*asof.FirstShape {
 		return uint32(shape)
@@ -83,8 +83,8 @@ func Final(epoch uint64, at time.Time) string {
 	return fmt.Sprintf("%s%d.%s", FinalPrefix, epoch, at.UTC().Format(stampLayout))
 }
 
-// markedPrefix begins the name of a state that `tarn mark` has taken. Released agents see another tool's snapshot in
-// it, and IsForeign is true for it, because it is not taken in the agent's rounds.
+// markedPrefix begins the name of a state that `tarn mark` has taken. IsForeign is true for it, because it is not
+// taken in the agent's rounds.
 const markedPrefix = "consistent."
 
 // Marked returns the name of a state that `tarn mark` takes at the given time.

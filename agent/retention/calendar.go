@@ -69,9 +69,9 @@ type Clocks struct {
 	wall func() time.Time
 
 	mu sync.Mutex
-	// leader is the leader's time at the moment heard. It is zero if the leader does not send it.
+	// leader is the leader's time at the moment heard. It is zero before the first answer.
 	leader, heard time.Time
-	// compared is true once a leader has compared the peers' clocks, or has proved too old to do so.
+	// compared is true once a leader has compared the peers' clocks.
 	compared, peerDiffers bool
 }
 
@@ -90,11 +90,8 @@ func (c *Clocks) now() time.Time {
 func (c *Clocks) Hear(answer *tarnv1.ReportResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leader, c.heard = time.Time{}, time.Now()
-	if at := answer.GetSentAt(); at != nil {
-		c.leader = at.AsTime()
-	}
-	if answer.PeerClockDiffers != nil || c.leader.IsZero() {
+	c.leader, c.heard = answer.GetSentAt().AsTime(), time.Now()
+	if answer.PeerClockDiffers != nil {
 		c.compared, c.peerDiffers = true, answer.GetPeerClockDiffers()
 	}
 }

@@ -57,7 +57,6 @@ func TestInheritedSnapshotsStay(t *testing.T) {
 	}
 }
 
-// TestOnlyAPeriodicStateHasASlot: an older leader would take any state of that slot for another tool's snapshot.
 func TestOnlyAPeriodicStateHasASlot(t *testing.T) {
 	const day = 24 * time.Hour
 	a := &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Rules: []*tarnv1.KeepRule{{UpTo: durationpb.New(30 * day), Every: durationpb.New(day)}}}}

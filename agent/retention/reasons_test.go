@@ -149,7 +149,10 @@ func TestWrongClockAtTheStart(t *testing.T) {
 			a := &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Rules: upTo(fullDay)}}
 			return len(l.pruner.inputFromAssignment(a, l.versions, nil, l.pruner.now(l.versions)).decide().destroy)
 		}
-		answer := func() { l.pruner.cfg.Clocks.Hear(&tarnv1.ReportResponse{}) }
+		answer := func() {
+			own := timestamppb.New(time.Now().Add(l.offset))
+			l.pruner.cfg.Clocks.Hear(&tarnv1.ReportResponse{SentAt: own, PeerClockDiffers: new(false)})
+		}
 		answer()
 		early := going()
 		if time.Sleep(doubtFor / 2); early+going() != 0 {

@@ -30,11 +30,11 @@ func TestAnswersToAnEndedCertificate(t *testing.T) {
 		lasts             time.Duration
 		alone, turnedAway bool
 	}{
-		"no node answers":           {answers: []error{silence, silence}, alone: true},
-		"a node has no leader":      {answers: []error{silence, wireError(connect.CodeUnavailable, false)}, lasts: time.Hour},
-		"a new leader waits":        {answers: []error{denial}, lasts: 20 * time.Second},
-		"an older leader denies it": {answers: []error{denial}, lasts: time.Minute, turnedAway: true},
-		"the host is removed":       {answers: []error{silence, wireError(connect.CodePermissionDenied, true)}, turnedAway: true},
+		"no node answers":      {answers: []error{silence, silence}, alone: true},
+		"a node has no leader": {answers: []error{silence, wireError(connect.CodeUnavailable, false)}, lasts: time.Hour},
+		"a new leader waits":   {answers: []error{denial}, lasts: 20 * time.Second},
+		"the denial lasts":     {answers: []error{denial}, lasts: time.Minute, turnedAway: true},
+		"the host is removed":  {answers: []error{silence, wireError(connect.CodePermissionDenied, true)}, turnedAway: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := &Holder{cfg: Settings{Lease: conf.Config{}.Defaults().Lease}, pledger: &pledger{}, saved: &savedRights{}}
