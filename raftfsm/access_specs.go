@@ -10,8 +10,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// MapsAnonymous reports whether a host obeys tarn:anonuid and tarn:anongid. An off-site host has no clients.
-func MapsAnonymous(h *tarnv1.Host) bool {
+// mapsAnonymous reports whether a host obeys tarn:anonuid and tarn:anongid. An off-site host has no clients.
+func mapsAnonymous(h *tarnv1.Host) bool {
 	return h.GetOffsite() || h.GetCapabilities()[extraspec.AnonUIDKey] == "true"
 }
 
@@ -21,7 +21,7 @@ func (tx *txn) checkAnonymousChange(old, next *tarnv1.Share) *Error {
 		return nil
 	}
 	for r := range tx.s.replicasOf(old.GetId()) {
-		if h, _ := tx.s.Host(r.GetHostId()); !MapsAnonymous(h) {
+		if h, _ := tx.s.Host(r.GetHostId()); !mapsAnonymous(h) {
 			return refuseFor(cause.NeedsUpgrade, "extra_specs."+extraspec.AnonUIDKey,
 				"the agent of host %s cannot choose the anonymous user yet; upgrade it", h.GetName())
 		}

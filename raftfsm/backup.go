@@ -23,12 +23,12 @@ func (s *state) HasSource(share *tarnv1.Share) bool {
 	return IsSource(share, owner)
 }
 
-// KeepsBackups reports whether a host's agent knows backups. An older one would fence a source, and mount a copy.
-func KeepsBackups(h *tarnv1.Host) bool { return h.GetCapabilities()[extraspec.BackupKey] == "true" }
+// keepsBackups reports whether a host's agent knows backups. An older one would fence a source, and mount a copy.
+func keepsBackups(h *tarnv1.Host) bool { return h.GetCapabilities()[extraspec.BackupKey] == "true" }
 
 // checkBackupHost refuses a replica of a backup on a host that cannot keep one.
 func checkBackupHost(s *tarnv1.Share, h *tarnv1.Host) *Error {
-	if IsBackup(s) && !KeepsBackups(h) {
+	if IsBackup(s) && !keepsBackups(h) {
 		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot keep a backup yet; upgrade it", h.GetName())
 	}
 	return nil

@@ -82,11 +82,11 @@ func (tx *txn) checkTree(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host)
 	switch {
 	case s.GetTree() == nil || h.GetOffsite():
 		return nil
-	case !KeepsInPlace(h):
+	case !keepsInPlace(h):
 		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot keep a tree yet; upgrade it", h.GetName())
-	case extraspec.OneInstant(s.GetExtraSpecs()) && !KeepsInstants(h):
+	case extraspec.OneInstant(s.GetExtraSpecs()) && !keepsInstants(h):
 		return refuseInstant("host_id", h)
-	case Cloned(s) && h.GetCapabilities()[PastCapability] != "true":
+	case Cloned(s) && h.GetCapabilities()[pastCapability] != "true":
 		return refuseFor(cause.NeedsUpgrade, "host_id", "the agent of host %s cannot clone a tree yet; upgrade it", h.GetName())
 	case s.GetInPlace() == s.GetTree().GetContainer() || root != asked.GetPool() && !isBelow(root, asked.GetPool()):
 		return refuse(InvalidArgument, "dataset", "the root of a tree must be in place on pool %q, or be a parent dataset there", asked.GetPool())

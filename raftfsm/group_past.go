@@ -16,8 +16,8 @@ import (
 // A dataset is put aside together with its children. So the members below one that is being reverted are paused:
 // they stay unmounted, and begin their own reverts when it is done.
 
-// PastCapability is the capability of a host whose agent can revert and clone trees, and keep local copies.
-const PastCapability = "tree_past"
+// pastCapability is the capability of a host whose agent can revert and clone trees, and keep local copies.
+const pastCapability = "tree_past"
 
 // PastDir is the dataset, below a pool, that holds the clones of groups.
 const PastDir = "tarn-past"
@@ -70,7 +70,7 @@ func (tx *txn) checkTreeRevert(s *tarnv1.Share, method Method) *Error {
 	owner, _ := tx.owner(s)
 	switch host, _ := tx.s.Host(owner.GetHostId()); {
 	case IsMember(s) && len(below) == 0:
-	case tx.s.minVersion < Version9 || host.GetCapabilities()[PastCapability] != "true":
+	case tx.s.minVersion < Version9 || host.GetCapabilities()[pastCapability] != "true":
 		return refuseFor(cause.NeedsUpgrade, "id", "share %q has members of its group below it; upgrade tarn on its host and on all control-plane nodes to revert it", s.GetName())
 	case !isReverting(s) && slices.ContainsFunc(below, isReverting):
 		return refuseFor(cause.Busy, "id", "a member below share %q is being reverted; wait until it is available", s.GetName())

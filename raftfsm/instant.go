@@ -15,8 +15,8 @@ func OneInstant(s *tarnv1.Share) bool {
 	return s.GetGroupId() != "" && extraspec.OneInstant(s.GetExtraSpecs())
 }
 
-// KeepsInstants reports whether a host can have a replica of such a group. An off-site copy never takes over.
-func KeepsInstants(h *tarnv1.Host) bool {
+// keepsInstants reports whether a host can have a replica of such a group. An off-site copy never takes over.
+func keepsInstants(h *tarnv1.Host) bool {
 	return h.GetOffsite() || h.GetCapabilities()[extraspec.OneInstantKey] == "true"
 }
 
@@ -33,7 +33,7 @@ func (tx *txn) checkInstantChange(old, next *tarnv1.Share) *Error {
 		return refuseFor(cause.Unsupported, field, "is for the share at the top of a group; a single dataset is always of one instant")
 	}
 	for r := range tx.s.replicasOf(old.GetId()) {
-		if h, _ := tx.s.Host(r.GetHostId()); wanted && !KeepsInstants(h) {
+		if h, _ := tx.s.Host(r.GetHostId()); wanted && !keepsInstants(h) {
 			return refuseInstant(field, h)
 		}
 	}

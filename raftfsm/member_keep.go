@@ -105,18 +105,6 @@ func (tx *txn) recoverPolicy(member, said *tarnv1.Share) {
 	}
 }
 
-// KeepsNames reports whether a share, one of its members, or a replica of those has a policy with a rule keep:PREFIX.
-func (s *state) KeepsNames(share *tarnv1.Share) bool {
-	for _, m := range append(s.MembersOf(share), share) {
-		for r := range s.replicasOf(m.GetId()) {
-			if extraspec.KeepsNames(r.GetKeep()) || extraspec.KeepsNames(extraspec.KeepText(m, nil)) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
 // checkKeptNames refuses a new policy with a rule keep:PREFIX while a host of the share would ignore that. Any of them may
 // have to send the snapshots.
 func (tx *txn) checkKeptNames(field string, s *tarnv1.Share, old, next string) *Error {

@@ -115,7 +115,7 @@ func (tx *txn) makeLocal(r *tarnv1.Replica) bool {
 // FitsLocalCopy reports whether a replica of a share on that pool can be a local copy.
 func (s *state) FitsLocalCopy(share *tarnv1.Share, hostID, pool string) bool {
 	h, _ := s.Host(hostID)
-	return s.minVersion >= Version9 && !h.GetOffsite() && h.GetCapabilities()[PastCapability] == "true" && !Mirrored(share) && share.GetShareNetworkId() == "" &&
+	return s.minVersion >= Version9 && !h.GetOffsite() && h.GetCapabilities()[pastCapability] == "true" && !Mirrored(share) && share.GetShareNetworkId() == "" &&
 		slices.ContainsFunc(s.ReplicasOfShare(share.GetId()), func(r *tarnv1.Replica) bool { return r.GetHostId() == hostID && r.GetPool() != pool && !MayBeAway(r) })
 }
 

@@ -11,8 +11,8 @@ import (
 // InPlaceCapability is the capability of a host whose agent can keep replicas in place.
 const InPlaceCapability = "in_place"
 
-// KeepsInPlace reports whether a host's agent can keep replicas in place.
-func KeepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()[InPlaceCapability] == "true" }
+// keepsInPlace reports whether a host's agent can keep replicas in place.
+func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()[InPlaceCapability] == "true" }
 
 // DatasetOf returns Replica.dataset for a new replica of a share on host h. A copy has the owner's name below
 // its own pool, unless it is named or exists. That of a whole pool is POOL/HOST/POOL.
@@ -21,7 +21,7 @@ func (s *state) DatasetOf(asked *tarnv1.Replica, share *tarnv1.Share, h *tarnv1.
 	owner, _ := s.Replica(share.GetFencing().GetOwnerReplicaId())
 	_, below, named := strings.Cut(owner.GetDataset(), "/")
 	switch {
-	case !share.GetInPlace() || !KeepsInPlace(h) || h.GetOffsite():
+	case !share.GetInPlace() || !keepsInPlace(h) || h.GetOffsite():
 		return ""
 	case asked.GetManagedFrom() != "":
 		return asked.GetManagedFrom()

@@ -11,8 +11,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// CanPledge reports whether a host's agent gives and uses pledges.
-func CanPledge(h *tarnv1.Host) bool { return h.GetCapabilities()["pledges"] == "true" }
+// canPledge reports whether a host's agent gives and uses pledges.
+func canPledge(h *tarnv1.Host) bool { return h.GetCapabilities()["pledges"] == "true" }
 
 // MayUsePledges reports whether a share is of a kind that can have Fencing.pledging.
 func MayUsePledges(s *tarnv1.Share) bool { return !IsMember(s) && !Mirrored(s) && !IsBackup(s) }
@@ -42,7 +42,7 @@ func (s *state) Bound(share *tarnv1.Share, r *tarnv1.Replica) bool {
 		r = s.Beside(pledged, r)
 	}
 	host, _ := s.Host(r.GetHostId()) // after a downgrade it cannot report the end of its pledges
-	return CanPledge(host) && slices.Contains(p.GetBoundIds(), r.GetId())
+	return canPledge(host) && slices.Contains(p.GetBoundIds(), r.GetId())
 }
 
 // changePledging applies a PledgingChange. A list is not replaced during a promotion, which may rely on it.
@@ -59,7 +59,7 @@ func (tx *txn) changePledging(t *raftv1.ShareTransition) bool {
 		next.Fencing.Pledging = relisted(f.GetPledging(), c.GetTo())
 	}
 	owner, _ := tx.owner(s)
-	if host, _ := tx.s.Host(owner.GetHostId()); !CanPledge(host) && !MayStand(s) { // after a downgrade it may keep a standing right
+	if host, _ := tx.s.Host(owner.GetHostId()); !canPledge(host) && !MayStand(s) { // after a downgrade it may keep a standing right
 		next.Fencing.OnIsolation = tarnv1.OnIsolation_ON_ISOLATION_ENDING
 		next.Fencing.IsolationChanges++
 	}
@@ -94,7 +94,7 @@ func (s *state) unbind() {
 	own := &token{}
 	for _, share := range slices.Collect(s.shares.all()) {
 		owner, _ := s.Replica(share.GetFencing().GetOwnerReplicaId())
-		if host, _ := s.Host(owner.GetHostId()); s.minVersion >= Version12 && CanPledge(host) && MayUsePledges(share) {
+		if host, _ := s.Host(owner.GetHostId()); s.minVersion >= Version12 && canPledge(host) && MayUsePledges(share) {
 			next := changeShare(share)
 			next.Fencing.Pledging = &tarnv1.Pledging{Wait: share.GetFencing().GetPledging().GetWait()}
 			mutable(own, &s.shares).put(next)

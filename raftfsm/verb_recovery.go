@@ -20,12 +20,6 @@ import (
 // Recovering reports whether the share's owner is being filled from an off-site replica.
 func Recovering(s *tarnv1.Share) bool { return s.GetFencing().GetRecoveringFrom() != "" }
 
-// RecoveryCapability is the capability of a host whose agent can list its copies, and keeps all states that it recovers.
-const RecoveryCapability = "recovery"
-
-// ArrivalCapability is the capability of a host whose agent compares its datasets with the rows of a recovery.
-const ArrivalCapability = "recovery_check"
-
 // RecoveredFor is how long the states that a recovery has brought back are kept, whatever the policy says.
 const RecoveredFor = 30 * 24 * time.Hour
 

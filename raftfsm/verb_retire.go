@@ -8,12 +8,6 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// ProofCapability is that of an agent that lists its snapshots, and obeys removal checks.
-const ProofCapability = "removal_check"
-
-// ChecksRemovals reports whether a host has ProofCapability.
-func ChecksRemovals(h *tarnv1.Host) bool { return h.GetCapabilities()[ProofCapability] == "true" }
-
 // retire is deleteReplica for a deletion that tarn has chosen. The replica gets a removal check. With orphan only its
 // record is removed.
 func (tx *txn) retire(s *tarnv1.Share, r *tarnv1.Replica, orphan bool) (*tarnv1.Replica, *Error) {

@@ -112,26 +112,17 @@ func makerOf(name string) tarnv1.StateMaker {
 func (s *state) extent(now time.Time) *tarnv1.HistoryExtent {
 	states := statesOf(s.f.versions, s.lastState(), s.a.GetRole())
 	e := &tarnv1.HistoryExtent{Bytes: s.f.ds.SnapshotsUsed, States: int32(len(states)), ReceivedWhole: s.f.ds.Local(naming.MarkWas) == ""}
-	if s.a.GetListStates() {
-		e.List = &tarnv1.StateList{}
-	}
 	if len(states) == 0 {
 		return e
 	}
 	e.Since = timestamppb.New(states[0].Creation)
-	if now.Sub(states[0].Creation) <= time.Hour && e.List == nil || s.a.GetKeep() == nil {
+	if now.Sub(states[0].Creation) <= time.Hour || s.a.GetKeep() == nil {
 		return e
 	}
 	kept := retention.Kept(s.a.GetKeep(), states, now, false)
 	for _, v := range states {
-		if !kept[v.GUID] || naming.IsForeign(v.Name) {
-			continue
-		}
-		if now.Sub(v.Creation) > time.Hour {
+		if kept[v.GUID] && !naming.IsForeign(v.Name) && now.Sub(v.Creation) > time.Hour {
 			e.KeptStates++
-		}
-		if e.List != nil {
-			e.List.KeptGuids = append(e.List.KeptGuids, uint64(v.GUID))
 		}
 	}
 	return e

@@ -518,7 +518,6 @@ func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {
 		return err
 	}
 	wait, last := reconcile.DefaultPolicy().LeaseWait, s.Leases.LastPossibleGrant(host)
-	wantCode(t, renew(2*time.Second), connect.CodeUnavailable)
 	s.SetLeaseWait(wait - 1)
 	wantCode(t, renew(2*time.Second), connect.CodeUnavailable)
 	if s.Leases.LastPossibleGrant(host) != last {

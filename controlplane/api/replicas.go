@@ -156,7 +156,6 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		Existing:         existingPlacements(siblings),
 		OnePath:          raftfsm.HasOnePath(share) && !raftfsm.IsLocalCopy(verb.GetReplica()),
 		Unreachable:      v.Unreachable(share),
-		KeepsNames:       extraspec.KeepsNames(req.GetKeep()) || v.KeepsNames(share),
 	}, nil
 }
 

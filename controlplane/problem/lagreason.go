@@ -6,7 +6,6 @@ import (
 
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/observe"
-	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -71,7 +70,7 @@ func (c Copy) reason() tarnv1.LagReason {
 		return tarnv1.LagReason_LAG_REASON_OUTSIDE_HOURS
 	case c.isNew():
 		return tarnv1.LagReason_LAG_REASON_FIRST_TRANSFER
-	case report.GetTransfer() != nil && c.atLimit(c.Seen.GetTransfer()):
+	case report.GetTransfer() != nil && atLimit(c.Seen.GetTransfer()):
 		return tarnv1.LagReason_LAG_REASON_RATE_LIMIT
 	case report.GetTransfer() != nil:
 		return tarnv1.LagReason_LAG_REASON_SLOW_LINE
@@ -104,7 +103,7 @@ func (c Copy) failure(report *tarnv1.ReplicaReport) tarnv1.LagReason {
 }
 
 // atLimit reports whether a transfer has two thirds of its rate limit, or has one and is too young to tell.
-func (c Copy) atLimit(t *tarnv1.TransferProgress) bool {
-	limit := cmp.Or(t.GetRateLimit(), c.Replica.GetOffsite().GetRateLimit(), extraspec.RateLimit(c.Share.GetExtraSpecs())) // older agents name none
-	return t != nil && limit > 0 && (3*t.GetBytesPerSecond() >= 2*float64(limit) || t.GetElapsed().AsDuration() < time.Second)
+func atLimit(t *tarnv1.TransferProgress) bool {
+	limit := t.GetRateLimit()
+	return limit > 0 && (3*t.GetBytesPerSecond() >= 2*float64(limit) || t.GetElapsed().AsDuration() < time.Second)
 }

@@ -86,10 +86,6 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	t.checkOutvoted(s, r, report)
 	t.checkHidden(s, r, report)
 	t.checkEncryption(s, r)
-	if host, _ := t.View.Host(r.GetHostId()); raftfsm.IsBackup(s) && !raftfsm.IsMember(s) && !raftfsm.KeepsBackups(host) {
-		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn host list", code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED}
-		t.addProblem(f, "%s is not updated: the agent of its host is too old for backups. Upgrade tarn there; `tarn host list` shows the versions.", t.replicaText(s, r))
-	}
 	if status := r.GetManualReset().GetStatus(); status != 0 {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, about: aboutReplica(s, r), command: "tarn replica reset-state " + r.GetId() + " available"}
 		t.addProblem(f, "%s has the status %s: it was set by hand. Run `tarn replica reset-state %s available` to end that.", t.replicaText(s, r), EnumWord(status, "STATUS_"), t.replicaRef(s, r))

@@ -128,7 +128,7 @@ func (r *round) hasRoundOf(group *shareFacts, root *tarnv1.Replica, shape asof.S
 }
 
 // offInstant returns LossReport.members_off_instant for a copy. The shapes decide, and times only find the names, except
-// for the rounds of older agents, which have no shape.
+// for the stored rounds of 0.8, which have no shape.
 func (r *round) offInstant(group *shareFacts, root *tarnv1.Replica) (names []string) {
 	if !canKeepInstant(group, root) {
 		return nil

@@ -207,7 +207,6 @@ func (l *layout) request(w wish) *schedule.Request {
 		SizeGiB: max(share.GetSizeGib(), share.GetPendingSizeGib()), UsedGiB: l.usedGiB(l.owner), ShareProto: share.GetShareProto(),
 		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(), Unreachable: l.view.Unreachable(share),
 		OnePath: raftfsm.HasOnePath(share), OnlyHost: w.onlyHost, Active: &schedule.PoolRef{HostID: l.owner.GetHostId(), Pool: l.owner.GetPool()},
-		KeepsNames: l.view.KeepsNames(share),
 	}
 	for _, rep := range l.share.replicas {
 		e := schedule.Existing{HostID: rep.GetHostId(), Pool: rep.GetPool(), Local: raftfsm.IsLocalCopy(rep)}

@@ -55,16 +55,10 @@ func (inv *Inventory) newSearch(r *Request) *search {
 
 func (r *Request) matchedSpecs() []spec {
 	specs := make([]spec, 0, len(r.ExtraSpecs)+1)
-	for _, key := range []string{extraspec.EncryptionKey, extraspec.PoolEncryptionKey, extraspec.OneInstantKey} {
+	for _, key := range []string{extraspec.EncryptionKey, extraspec.PoolEncryptionKey} {
 		if extraspec.Truth(r.ExtraSpecs[key]) {
 			specs = append(specs, spec{key: key, capability: key, want: "<is> true"})
 		}
-	}
-	if extraspec.HasAnonymous(r.ExtraSpecs) {
-		specs = append(specs, spec{key: extraspec.AnonUIDKey, capability: extraspec.AnonUIDKey, want: "<is> true"})
-	}
-	if r.KeepsNames || extraspec.KeepsNames(r.ExtraSpecs[extraspec.KeepKey]) {
-		specs = append(specs, spec{key: extraspec.KeepKey, capability: extraspec.KeepsNamesCapability, want: "<is> true"})
 	}
 	protocol := false
 	for key, want := range r.ExtraSpecs {
@@ -263,25 +257,12 @@ func (s *search) setRefusal(caps *capabilitySet) string {
 			return specReason(sp, have, known)
 		}
 	}
-	return s.backupRefusal(caps)
-}
-
-func (s *search) backupRefusal(caps *capabilitySet) string {
-	if able, _ := caps.value(extraspec.BackupKey); able != "true" && extraspec.IsBackup(s.ExtraSpecs) {
-		return "its agent cannot keep a backup yet: upgrade tarn there"
-	}
 	return ""
 }
 
 func specReason(sp spec, have string, known bool) string {
 	if sp.key == extraspec.PoolEncryptionKey {
 		return needsPoolKey
-	}
-	if sp.key == extraspec.KeepKey {
-		return "its agent does not know the rule keep:PREFIX yet: upgrade tarn there"
-	}
-	if sp.key == extraspec.AnonUIDKey {
-		return "its agent cannot choose the anonymous user yet (tarn:anonuid, tarn:anongid): upgrade tarn there"
 	}
 	if !known {
 		return fmt.Sprintf("the share type asks for %s = %q, the pool does not advertise it", sp.key, sp.want)

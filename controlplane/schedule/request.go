@@ -48,8 +48,6 @@ type Request struct {
 	InPlace bool
 	// OnePath is true if all replicas are mounted at the same path, so that they need different hosts.
 	OnePath bool
-	// KeepsNames is true if a policy beside that in ExtraSpecs has a rule keep:PREFIX.
-	KeepsNames bool
 	// Active is the pool of the share's active replica. Set for further replicas.
 	Active *PoolRef
 	// Existing are the share's replicas, the active one included.

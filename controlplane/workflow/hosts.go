@@ -79,9 +79,9 @@ func ReplicasOn(ctx context.Context, api *client.Client, h *tarnv1.Host) (all []
 	return slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetHostId() != h.GetId() }), err
 }
 
-// EnsureReplicaOn returns the replica of req's share on host h, and creates it if there is none. An
+// ensureReplicaOn returns the replica of req's share on host h, and creates it if there is none. An
 // empty pool means any pool.
-func EnsureReplicaOn(ctx context.Context, api *client.Client, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
+func ensureReplicaOn(ctx context.Context, api *client.Client, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
 	if r, err := replicaOn(ctx, api, req.GetShareId(), h, pool); r != nil || err != nil {
 		return r, err
 	}

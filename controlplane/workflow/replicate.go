@@ -264,7 +264,7 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 		ShareId: id, FromDataset: r.copyDataset(), Dataset: r.req.GetInto(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(),
 	}
 	create.PruneEarlier = r.req.GetPruneEarlier()
-	out.Replica, err = EnsureReplicaOn(ctx, r.api, create, r.to, r.pool)
+	out.Replica, err = ensureReplicaOn(ctx, r.api, create, r.to, r.pool)
 	return after("the dataset is adopted, and has no copy yet", err)
 }
 

@@ -273,23 +273,6 @@ func rulesOf(policy string) (rules []string) {
 	return rules
 }
 
-// UsesCalendar reports whether a policy has weeks, months or years, or a distance that is no multiple of the one before.
-// Builds before command version 10 refuse both.
-func UsesCalendar(policy string) bool {
-	if policy == "" {
-		return false
-	}
-	var last KeepRule
-	for _, part := range rulesOf(policy) {
-		r, err := parseRule(part)
-		if err == nil && (strings.ContainsAny(part, "wWoOyY") || last.Every > 0 && r.Every%last.Every != 0) {
-			return true
-		}
-		last = r
-	}
-	return false
-}
-
 // checkPrefix validates the prefix that follows word. It refuses one that would match tarn's own snapshots,
 // which include those of users.
 func checkPrefix(word, prefix string) error {

@@ -74,11 +74,6 @@ func TestCalendarUnits(t *testing.T) {
 			t.Errorf("%s is %s, %v", text, got, err)
 		}
 	}
-	for policy, want := range map[string]bool{"4w:1d": true, "28d:7d,365d:30d": true, "15m:all,30d:1d,claim:weekly": false, "none": false, "": false} {
-		if got := UsesCalendar(policy); got != want {
-			t.Errorf("UsesCalendar(%q) = %v", policy, got)
-		}
-	}
 }
 
 func TestTypedPolicyMayNotHaveADistanceBeyondItsAge(t *testing.T) {

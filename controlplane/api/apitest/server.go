@@ -86,9 +86,7 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 	if err != nil {
 		t.Fatal(err)
 	}
-	if version >= raftfsm.Version6 {
-		s.SetLeaseWait(reconcile.DefaultPolicy().LeaseWait)
-	}
+	s.SetLeaseWait(reconcile.DefaultPolicy().LeaseWait)
 	// A host that never reports would count as silent in a slow test. Tests of silence call Lead themselves.
 	soft.Lead(time.Now().Add(time.Hour))
 	s.Leases.Lead(time.Now())

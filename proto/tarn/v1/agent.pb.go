@@ -812,8 +812,7 @@ type Assignment struct {
 	Recovering bool `protobuf:"varint,411,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	// Set if the share has the extra spec tarn:backup.
 	Backup BackupPart `protobuf:"varint,430,opt,name=backup,proto3,enum=tarn.v1.BackupPart" json:"backup,omitempty"`
-	// The leader may have to delete a replica of the share, and needs ReplicaReport.snapshot_list. A leader before 0.7
-	// needs HistoryExtent.list.
+	// The leader may have to delete a replica of the share, and needs ReplicaReport.snapshot_list.
 	ListStates bool `protobuf:"varint,440,opt,name=list_states,json=listStates,proto3" json:"list_states,omitempty"`
 	// In a group: the share's own stays, and for the group's share also those of former members.
 	Stays []*MemberStay `protobuf:"bytes,450,rep,name=stays,proto3" json:"stays,omitempty"`
@@ -4222,7 +4221,7 @@ type ReplicaReport struct {
 	// The dataset of this copy was once the active one, and has not been received anew since. For the root of a tree it
 	// also means that each dataset below it is a member or is excluded.
 	Rejoined bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
-	// The GUID of its dataset, and whether ZFS names that as damaged. Older agents do not say.
+	// The GUID of its dataset, and whether ZFS names that as damaged.
 	DatasetGuid uint64 `protobuf:"fixed64,450,opt,name=dataset_guid,json=datasetGuid,proto3" json:"dataset_guid,omitempty"`
 	Damaged     bool   `protobuf:"varint,451,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	// The hours of a replica that may be away allow no transfer now.
@@ -4862,8 +4861,7 @@ type ListedSnapshot struct {
 	TakenAt int64 `protobuf:"varint,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
 	// The age up to which retention keeps it; 4294967295 for ever. 0 if it stays only as a recent snapshot or a base.
 	KeepSeconds uint32 `protobuf:"varint,4,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
-	// For a periodic state that only rules keep: the distance of the densest one. Agents of 0.8 also set it for other tools'
-	// snapshots.
+	// For a periodic state that only rules keep: the distance of the densest one.
 	SlotSeconds uint32 `protobuf:"varint,5,opt,name=slot_seconds,json=slotSeconds,proto3" json:"slot_seconds,omitempty"`
 	// Among periodic states and another tool's snapshots: the GUID of the first listed one with the same files, or 0.
 	SameFilesAs   uint64 `protobuf:"fixed64,6,opt,name=same_files_as,json=sameFilesAs,proto3" json:"same_files_as,omitempty"`
@@ -5570,7 +5568,7 @@ type RenewLeaseRequest struct {
 	// exists (another_life).
 	Shares []*LeaseShare `protobuf:"bytes,4,rep,name=shares,proto3" json:"shares,omitempty"`
 	// The token of the last response that arrived in this session, from any leader. Empty before the
-	// first response, and from older agents that do not know tokens.
+	// first response.
 	Echo []byte `protobuf:"bytes,5,opt,name=echo,proto3" json:"echo,omitempty"`
 	// A short renewal has the revision of an earlier response in place of shares. It asks for the same grants again.
 	Revision []byte `protobuf:"bytes,460,opt,name=revision,proto3" json:"revision,omitempty"`

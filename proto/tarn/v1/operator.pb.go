@@ -1425,7 +1425,6 @@ type ClusterStatus struct {
 	// Version of the log's commands that every control-plane node can apply.
 	CommandVersion uint32 `protobuf:"varint,25,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
 	// How long after its last possible grant a lease may still be valid, as recorded in the Raft log.
-	// Absent before command version 6.
 	LeaseWait *durationpb.Duration `protobuf:"bytes,26,opt,name=lease_wait,json=leaseWait,proto3" json:"lease_wait,omitempty"`
 	// SHA-256 of the authorization policy in force on the answering node. For operators.
 	RulesHash string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
@@ -4016,10 +4015,9 @@ type ControlNode struct {
 	Other *OtherNode `protobuf:"bytes,6,opt,name=other,proto3" json:"other,omitempty"`
 	// Addresses of those reach_ids to which the node could not connect.
 	Unreached []string `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty"`
-	// Absent before 0.8.
+	// The lease times of this node.
 	Lease *LeaseTimes `protobuf:"bytes,530,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Random for each start of the node. Two answers with one id and two instances come from a machine and its clone.
-	// Empty before 0.9.
 	Instance string `protobuf:"bytes,620,opt,name=instance,proto3" json:"instance,omitempty"`
 	// Set on a clone: the address at which its original has answered.
 	OriginalAddress string `protobuf:"bytes,621,opt,name=original_address,json=originalAddress,proto3" json:"original_address,omitempty"`

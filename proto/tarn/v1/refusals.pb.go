@@ -205,7 +205,7 @@ func (RefusalReason) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_refusals_proto_rawDescGZIP(), []int{0}
 }
 
-// Refusal is a detail of every error since 0.7, unless the request could not be decoded.
+// Refusal is a detail of every error, unless the request could not be decoded.
 type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason RefusalReason          `protobuf:"varint,1,opt,name=reason,proto3,enum=tarn.v1.RefusalReason" json:"reason,omitempty"`

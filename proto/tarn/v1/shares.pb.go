@@ -156,7 +156,7 @@ const (
 	RecoveryVerdict_RECOVERY_VERDICT_UNLABELLED RecoveryVerdict = 6
 	// A group has off_instant.
 	RecoveryVerdict_RECOVERY_VERDICT_OFF_INSTANT RecoveryVerdict = 7
-	// A share has dropped_specs.
+	// No longer given.
 	RecoveryVerdict_RECOVERY_VERDICT_DROPPED_SPECS RecoveryVerdict = 8
 )
 
@@ -3994,7 +3994,7 @@ type Recovery struct {
 	Left   []*LeftCopy            `protobuf:"bytes,2,rep,name=left,proto3" json:"left,omitempty"`
 	// The pools of the copies' host that are not imported.
 	AbsentPools []string `protobuf:"bytes,3,rep,name=absent_pools,json=absentPools,proto3" json:"absent_pools,omitempty"`
-	// Unspecified for a list, and from a node before 0.8.
+	// Unspecified for a list.
 	Verdict       RecoveryVerdict `protobuf:"varint,550,opt,name=verdict,proto3,enum=tarn.v1.RecoveryVerdict" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4098,7 +4098,7 @@ type RecoveredShare struct {
 	NewerCopies []*NewerCopy `protobuf:"bytes,540,rep,name=newer_copies,json=newerCopies,proto3" json:"newer_copies,omitempty"`
 	// It comes back unencrypted, although its copy or a dataset above its new place is encrypted.
 	LosesEncryption bool `protobuf:"varint,541,opt,name=loses_encryption,json=losesEncryption,proto3" json:"loses_encryption,omitempty"`
-	// The extra specs of its copy that it comes back without, because its new host or a control-plane node is too old.
+	// No longer set.
 	DroppedSpecs  []string `protobuf:"bytes,760,rep,name=dropped_specs,json=droppedSpecs,proto3" json:"dropped_specs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7225,7 +7225,7 @@ type ShareRetention struct {
 	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// One per replica.
 	Replicas []*ReplicaRetention `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	// How long the states of a replaced policy stay. Unset until all control-plane nodes are upgraded.
+	// How long the states of a replaced policy stay.
 	Grace         *durationpb.Duration `protobuf:"bytes,350,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

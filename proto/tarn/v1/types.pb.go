@@ -3360,7 +3360,7 @@ type MemberPolicy struct {
 	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// It was set on the member's replica. Otherwise it is the member's extra spec.
 	OfReplica bool `protobuf:"varint,3,opt,name=of_replica,json=ofReplica,proto3" json:"of_replica,omitempty"`
-	// A change of the group's replica replaces it, since not all control-plane nodes are upgraded.
+	// No longer set.
 	Replaceable   bool `protobuf:"varint,4,opt,name=replaceable,proto3" json:"replaceable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3436,9 +3436,9 @@ type HistoryExtent struct {
 	KeptStates int32 `protobuf:"varint,4,opt,name=kept_states,json=keptStates,proto3" json:"kept_states,omitempty"`
 	// The states that only a former policy keeps.
 	WaitingStates int32 `protobuf:"varint,350,opt,name=waiting_states,json=waitingStates,proto3" json:"waiting_states,omitempty"`
-	// Only in reports, if the assignment has list_states.
+	// Only in the reports of 0.9, and unused.
 	List *StateList `protobuf:"bytes,440,opt,name=list,proto3" json:"list,omitempty"`
-	// tarn has made the dataset for this replica, so it has no older snapshots of its own. Older agents do not say.
+	// tarn has made the dataset for this replica, so it has no older snapshots of its own.
 	ReceivedWhole bool `protobuf:"varint,441,opt,name=received_whole,json=receivedWhole,proto3" json:"received_whole,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5976,7 +5976,7 @@ type TransferProgress struct {
 	BytesPerSecond float64              `protobuf:"fixed64,6,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
 	Eta            *durationpb.Duration `protobuf:"bytes,7,opt,name=eta,proto3" json:"eta,omitempty"`
 	Elapsed        *durationpb.Duration `protobuf:"bytes,8,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
-	// The limit of the share, replica or host that applies, in bytes per second. 0 means none, or an older agent.
+	// The limit of the share, replica or host that applies, in bytes per second. 0 means none.
 	RateLimit     int64 `protobuf:"varint,460,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9278,7 +9278,7 @@ type Pool struct {
 	// Pools in one domain can replicate to each other. Empty: no replication here.
 	ReplicationDomain string            `protobuf:"bytes,3,opt,name=replication_domain,json=replicationDomain,proto3" json:"replication_domain,omitempty"`
 	ReplicationTypes  []ReplicationType `protobuf:"varint,4,rep,packed,name=replication_types,json=replicationTypes,proto3,enum=tarn.v1.ReplicationType" json:"replication_types,omitempty"`
-	// Usable space, without parity. Agents before 0.9 report the raw space, here and in free_capacity_gib.
+	// Usable space, without parity.
 	TotalCapacityGib float64 `protobuf:"fixed64,5,opt,name=total_capacity_gib,json=totalCapacityGib,proto3" json:"total_capacity_gib,omitempty"`
 	// The space that could be written at registration. Reports update the value in the leader's memory.
 	FreeCapacityGib float64 `protobuf:"fixed64,6,opt,name=free_capacity_gib,json=freeCapacityGib,proto3" json:"free_capacity_gib,omitempty"`
@@ -9936,7 +9936,7 @@ type DiscardedRecord struct {
 	OtherDecisions    []string `protobuf:"bytes,3,rep,name=other_decisions,json=otherDecisions,proto3" json:"other_decisions,omitempty"`
 	// These policies go on protecting their states.
 	Keeps []*DiscardedKeep `protobuf:"bytes,4,rep,name=keeps,proto3" json:"keeps,omitempty"`
-	// The losses that are not in Share.losses yet, by the id of the share. They wait for command version 14.
+	// The losses that are not in Share.losses yet, by the id of the share.
 	UnstatedLosses map[string]*Loss `protobuf:"bytes,5,rep,name=unstated_losses,json=unstatedLosses,proto3" json:"unstated_losses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

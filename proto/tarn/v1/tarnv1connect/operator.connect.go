@@ -176,8 +176,7 @@ type HostServiceClient interface {
 	// answers while the zone lives. Done when GetPromotion has ended_at for each consent.
 	FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
 	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated. The
-	// copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them. Done when a
-	// request with the answer's moves shows none as queued or running.
+	// copies stay. Done when a request with the answer's moves shows none as queued or running.
 	Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
 	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned promotions.
 	// Hosts that are up are no longer marked as evacuated. Done when a request with the answer's moves shows none as
@@ -187,8 +186,7 @@ type HostServiceClient interface {
 	// moves that have begun. Done when a request with the answer's moves shows none as queued or running.
 	Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
 	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and EnableHost stops
-	// it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all control-plane nodes know this
-	// method. Done when GetHost shows a replica_count of 0.
+	// it. The host stays in the cluster until RemoveHost. Done when GetHost shows a replica_count of 0.
 	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
 	// Removes a host that has no replicas and will not come back. It is refused with NEEDS_CONSENT while the host may
 	// still answer at the service address of a share that was deleted by force.
@@ -518,8 +516,7 @@ type HostServiceHandler interface {
 	// answers while the zone lives. Done when GetPromotion has ended_at for each consent.
 	FailOverZone(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
 	// Moves the active replicas off a host or zone by planned promotions, and marks the hosts as evacuated. The
-	// copies stay. This and the next two are UNIMPLEMENTED until all control-plane nodes know them. Done when a
-	// request with the answer's moves shows none as queued or running.
+	// copies stay. Done when a request with the answer's moves shows none as queued or running.
 	Evacuate(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
 	// Returns the shares that a failover or Evacuate has moved away from a host or zone, by planned promotions.
 	// Hosts that are up are no longer marked as evacuated. Done when a request with the answer's moves shows none as
@@ -529,8 +526,7 @@ type HostServiceHandler interface {
 	// moves that have begun. Done when a request with the answer's moves shows none as queued or running.
 	Rebalance(context.Context, *v1.MoveSharesRequest) (*v1.MoveSharesResponse, error)
 	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and EnableHost stops
-	// it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all control-plane nodes know this
-	// method. Done when GetHost shows a replica_count of 0.
+	// it. The host stays in the cluster until RemoveHost. Done when GetHost shows a replica_count of 0.
 	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
 	// Removes a host that has no replicas and will not come back. It is refused with NEEDS_CONSENT while the host may
 	// still answer at the service address of a share that was deleted by force.

@@ -1558,8 +1558,7 @@ type ReplicaServiceClient interface {
 	CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error)
 	// Returns the error that CreateReplica would return for this request. It changes nothing.
 	CheckReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Empty, error)
-	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
-	// this method; promotions that began before then are NOT_FOUND.
+	// Returns the steps and the outcome of a promotion. One that began before 0.3 is NOT_FOUND.
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
 	// Lists the newest 16 promotions of a share, the newest first.
 	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
@@ -2195,8 +2194,7 @@ type ReplicaServiceHandler interface {
 	CheckPromotion(context.Context, *v1.PromoteReplicaRequest) (*v1.Empty, error)
 	// Returns the error that CreateReplica would return for this request. It changes nothing.
 	CheckReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Empty, error)
-	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
-	// this method; promotions that began before then are NOT_FOUND.
+	// Returns the steps and the outcome of a promotion. One that began before 0.3 is NOT_FOUND.
 	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
 	// Lists the newest 16 promotions of a share, the newest first.
 	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
