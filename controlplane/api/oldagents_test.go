@@ -66,7 +66,7 @@ func (a oldAgent) isNamed() bool {
 	if err != nil {
 		a.T.Fatal(err)
 	}
-	for _, p := range status.GetProblems() {
+	for _, p := range status.GetProblemDetails() {
 		if p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE {
 			return strings.Contains(p.GetText(), upgradeFirst)
 		}

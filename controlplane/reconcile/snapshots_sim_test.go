@@ -149,10 +149,10 @@ func (h *simHost) list(r *simReplica) *tarnv1.SnapshotList {
 
 // extent has only tarn's own states, as that of an agent does.
 func (h *simHost) extent(r *simReplica) *tarnv1.HistoryExtent {
-	out := &tarnv1.HistoryExtent{KeptStates: int32(len(r.sole)), ReceivedWhole: !h.adopted, List: &tarnv1.StateList{}}
+	out := &tarnv1.HistoryExtent{KeptStates: int32(len(r.sole)), ReceivedWhole: !h.adopted}
 	for _, guid := range r.history {
 		if age, _ := h.w.keeps(r.assigned.GetKeep(), r.history, guid); age > 0 && h.w.taken[guid].name == "" {
-			if out.List.KeptGuids = append(out.List.KeptGuids, guid); h.w.now.Sub(h.w.taken[guid].at) > time.Hour {
+			if h.w.now.Sub(h.w.taken[guid].at) > time.Hour {
 				out.KeptStates++
 			}
 		}

@@ -214,7 +214,7 @@ func (s *search) capabilities(e *poolEntry) string {
 		if able, _ := e.caps.value(extraspec.PoolEncryptionKey); extraspec.PoolEncryption(s.ExtraSpecs) && !extraspec.Truth(able) {
 			return needsPoolKey
 		}
-		return s.backupRefusal(e.caps)
+		return ""
 	}
 	if reason := s.setRefusal(e.caps); reason != "" {
 		return reason

@@ -130,7 +130,7 @@ func (f *fleet) install(program, name string) {
 }
 
 // roll installs a program on one machine after the other, and lets each go on for a while.
-func (f *fleet) roll(program string, w *writer, names ...string) {
+func (f *fleet) roll(program string, w *fileWriter, names ...string) {
 	f.t.Helper()
 	for _, name := range names {
 		begun := time.Now()
@@ -198,27 +198,27 @@ func (f *fleet) isRefusedForLong(name string) {
 		if err != nil || h.GetRefused().GetAt().AsTime().Sub(begun) < 2*status.GetLeaseWait().AsDuration() {
 			return errors.Join(errors.New("not for long enough"), err)
 		}
-		for _, p := range status.GetProblems() {
+		for _, p := range status.GetProblemDetails() {
 			if p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE && strings.Contains(p.GetText(), "upgrade "+name+" to 0.9 first") {
 				return nil
 			}
 		}
-		return fmt.Errorf("the problems are %v", status.GetProblems())
+		return fmt.Errorf("the problems are %v", status.GetProblemDetails())
 	})
 	f.t.Log(f.tarn("status").stdout)
 }
 
-// writer creates files in an active replica, and fails the test at the first error.
-type writer struct {
+// fileWriter creates files in an active replica, and fails the test at the first error.
+type fileWriter struct {
 	fleet *fleet
 	wrote chan struct{}
 	// end stops it, and checks that all its files are there.
 	end func()
 }
 
-func (f *fleet) write(active *tarnv1.Replica) *writer {
+func (f *fleet) write(active *tarnv1.Replica) *fileWriter {
 	ctx, cancel := context.WithCancel(f.t.Context())
-	w, files := &writer{fleet: f, wrote: make(chan struct{})}, 0
+	w, files := &fileWriter{fleet: f, wrote: make(chan struct{})}, 0
 	path := func(n int) string { return filepath.Join(active.GetObserved().GetMountpoint(), fmt.Sprint("file", n)) }
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -250,7 +250,7 @@ func (f *fleet) write(active *tarnv1.Replica) *writer {
 }
 
 // goesOn waits for 30 more writes.
-func (w *writer) goesOn() {
+func (w *fileWriter) goesOn() {
 	for range 30 {
 		if _, running := <-w.wrote; !running {
 			w.fleet.t.FailNow()

@@ -43,7 +43,7 @@ var faults = []event{
 	{"expire", 6, chooser.hostWithoutRenewals, (*world).expire},
 	{"holidays", 3, chooser.always, (*world).holidays},
 	{"upgrade", 3, chooser.oldNode, (*world).upgrade},
-	{"install-agent", 0, nil, (*world).installAgent},
+	{"release", 0, nil, (*world).changeRelease},
 	{"pause-writes", 1, chooser.anyShare, (*world).pauseWrites},
 	{"resume-writes", 1, chooser.always, (*world).resumeWrites},
 	{"await", 12, chooser.ifAwaited, (*world).await},

@@ -7,8 +7,8 @@ import (
 	"tarn/internal/release"
 )
 
-// installAgent restarts the agent of a host as one that reports the release "old" or "current".
-func (w *world) installAgent(args []string) error {
+// changeRelease restarts the agent of a host as one that reports the release "old" or "current".
+func (w *world) changeRelease(args []string) error {
 	w.machine(args[0]).host.release = map[string]release.Number{"old": release.Oldest - 1, "current": release.Current}[args[1]]
 	return w.signal(args[0], agent.ErrRestart)
 }
@@ -18,8 +18,8 @@ func TestRefusedOldAgentKeepsItsStandingRight(t *testing.T) {
 		0s share a s1 readable manual
 		0s copy a s2
 		0s calm
-		20s install-agent s1 old
-		70s install-agent s1 current
+		20s release s1 old
+		70s release s1 current
 		10s await
 	`)
 }

@@ -133,7 +133,7 @@ func (Squash) EnumDescriptor() ([]byte, []int) {
 type ReplicaEncryption int32
 
 const (
-	// It has no dataset, its agent has not looked at the datasets above it yet, or is older.
+	// It has no dataset, or its agent has not looked at the datasets above it yet.
 	ReplicaEncryption_REPLICA_ENCRYPTION_UNSPECIFIED ReplicaEncryption = 0
 	ReplicaEncryption_REPLICA_ENCRYPTION_OFF         ReplicaEncryption = 1
 	// It is or was a copy, and has no encryption below an encrypted dataset.
