@@ -153,6 +153,9 @@ func (a *fakeAgent) obeyed(want *tarnv1.Assignment) *tarnv1.ReplicaReport {
 		r.Exports = []*tarnv1.ReportedExport{{Path: "127.0.0.1:/tank/" + want.GetReplicaId()}}
 	case tarnv1.Role_ROLE_SECONDARY:
 		r.Lag = durationpb.New(0)
+		if want.GetFinalGuid() == head {
+			r.CheckedOpId = want.GetOpId()
+		}
 	case tarnv1.Role_ROLE_FENCED:
 		ack := &tarnv1.DemoteAck{OpId: want.GetOpId(), Epoch: want.GetEpoch(), HeadGuid: head, HeadCreatedAt: timestamppb.Now()}
 		if want.GetSeal() {

@@ -56,6 +56,7 @@ func TestLostHostIsSwitchedOffAndFailedOver(t *testing.T) {
 	kind, err := op.ShareTypes.CreateShareType(t.Context(), &tarnv1.CreateShareTypeRequest{
 		Name: "auto", ExtraSpecs: map[string]string{
 			"driver_handles_share_servers": "false", "replication_type": "readable", "tarn:auto_failover": "10s",
+			"tarn:on_isolation": "stop",
 		},
 	})
 	if err != nil {

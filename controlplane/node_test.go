@@ -20,6 +20,7 @@ func readableType(t testing.TB, op *client.Client) *tarnv1.ShareType {
 		Name: "readable-" + uuid.NewString()[:8],
 		ExtraSpecs: map[string]string{
 			"driver_handles_share_servers": "false", "replication_type": "readable", "snapshot_support": "true",
+			"tarn:on_isolation": "stop", // a fakeAgent knows only leases
 		},
 	})
 	if err != nil {

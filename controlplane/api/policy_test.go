@@ -299,10 +299,7 @@ func TestHostsHearOfRevocations(t *testing.T) {
 	op := s.Operator()
 	id := uuid.NewString()
 	cl := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: id}))
-	h := &tarnv1.Host{
-		Id: id, Name: "h", AvailabilityZone: "z", Address: "127.0.0.1:1", Backend: "dir", SessionId: uuid.NewString(),
-		Pools: []*tarnv1.Pool{{Name: "tank", TotalCapacityGib: 10, FreeCapacityGib: 10, StorageProtocol: "NFS"}},
-	}
+	h := apitest.HostRecord(id, "h", "z")
 	register := func() *tarnv1.Revocations {
 		t.Helper()
 		res, err := cl.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: h})

@@ -128,6 +128,9 @@ func (h *host) obeyed(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 		r.Ready = r.GetWritable()
 	case tarnv1.Role_ROLE_SECONDARY:
 		r.Lag = durationpb.New(time.Second)
+		if a.GetFinalGuid() == head {
+			r.CheckedOpId = a.GetOpId()
+		}
 	case tarnv1.Role_ROLE_FENCED:
 		ack := &tarnv1.DemoteAck{OpId: a.GetOpId(), Epoch: a.GetEpoch(), HeadGuid: head, HeadCreatedAt: taken}
 		if r.DemoteAck = ack; a.GetSeal() {

@@ -120,8 +120,8 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 func (s *Server) SetLeaseWait(wait time.Duration) {
 	s.T.Helper()
 	res, err := s.Log.Propose(context.Background(), &raftv1.Command{Verb: &raftv1.Command_SetLeaseWait{
-		SetLeaseWait: &raftv1.SetLeaseWait{Wait: durationpb.New(wait)},
-	}})
+		SetLeaseWait: &raftv1.SetLeaseWait{Wait: durationpb.New(wait), LedTerm: 1},
+	}, ProposerTerm: 1})
 	if err != nil || res.Err != nil {
 		s.T.Fatal(res, err)
 	}
