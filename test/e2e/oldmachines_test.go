@@ -178,16 +178,6 @@ func (f *fleet) endsSaying(name, reason string) {
 	}
 }
 
-func (f *fleet) reachesVersion(want uint32) {
-	f.t.Helper()
-	f.eventually(time.Minute, fmt.Sprint("command version ", want), func(ctx context.Context) error {
-		if version := f.commandVersion(ctx); version != want {
-			return fmt.Errorf("it is %d", version)
-		}
-		return nil
-	})
-}
-
 // isRefusedForLong waits until the leader has refused an agent by name for longer than a lease would last.
 func (f *fleet) isRefusedForLong(name string) {
 	f.t.Helper()

@@ -41,6 +41,7 @@ var stored = map[string]struct {
 	"a4920feb.tar.gz": {raftfsm.Version11, "16095424091708967543", 7},
 	"f1698c79.tar.gz": {raftfsm.Version12, "9204141413242548801", 7},
 	"04762687.tar.gz": {raftfsm.Version13, "6484883681936834264", 7},
+	"455339e8.tar.gz": {raftfsm.Version14, "2799772354789637524", 7},
 }
 
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
@@ -88,6 +89,7 @@ func opensReleased(t *testing.T, archive string) {
 	c := run(t, processes)
 	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, want.replicas) })
 	c.copiesNewFile()
+	c.reachesVersion(raftfsm.CommandVersion)
 	c.hasWhatWasStored(want.divergentCopy)
 	if want.version >= raftfsm.Version8 {
 		c.hasWhatVersion8Stored()

@@ -45,12 +45,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.cli = map[string]string{"": old}[c.cli] // the other one
 	}
 	c.cli = ""
-	c.eventually(time.Minute, "the command version rises", func(ctx context.Context) error {
-		if version := c.commandVersion(ctx); version != raftfsm.CommandVersion {
-			return fmt.Errorf("it is %d", version)
-		}
-		return nil
-	})
+	c.reachesVersion(raftfsm.CommandVersion)
 	c.hasWhatWasStored(c.divergentCopy())
 	c.hasWhatVersion8Stored()
 	c.hasWhatVersion9Stored()
@@ -61,6 +56,16 @@ func TestRollingUpgrade(t *testing.T) {
 func (c *cluster) commandVersion(ctx context.Context) uint32 {
 	status, _ := c.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
 	return status.GetCommandVersion()
+}
+
+func (c *cluster) reachesVersion(want uint32) {
+	c.t.Helper()
+	c.eventually(time.Minute, fmt.Sprint("command version ", want), func(ctx context.Context) error {
+		if version := c.commandVersion(ctx); version != want {
+			return fmt.Errorf("it is %d", version)
+		}
+		return nil
+	})
 }
 
 // keepsCommandVersion is called while a node of the last release runs, which a newer command would halt.
