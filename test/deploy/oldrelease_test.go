@@ -18,7 +18,7 @@ func TestPackageRefusesARollingUpgradeFromAnOldRelease(t *testing.T) {
 	s1.sh(last + "; tarn setup --pool tank")
 	s2.sh(old + "; tarn setup --pool tank --join " + strings.TrimSpace(s1.sh("tarn setup --invite -q")))
 	witness.sh(old + "; tarn setup --witness --join " + strings.TrimSpace(s1.sh("tarn setup --invite -q")))
-	s1.until("tarn operator raft list -o json | grep -c 0.8.0 | grep -x 2")
+	s1.until("tarn status | grep 0.8.0 | grep 'host s2.*node.*node'")
 
 	refused := func(v *server, name string) {
 		t.Helper()
@@ -34,7 +34,7 @@ func TestPackageRefusesARollingUpgradeFromAnOldRelease(t *testing.T) {
 
 	const stop = "systemctl stop tarn-agent.service tarn-controlplane.service"
 	s2.sh(stop + "; " + last + "; systemctl start tarn-controlplane tarn-agent")
-	s1.until("! tarn host list -o json | grep 0.8.0 && tarn operator raft list -o json | grep -c 0.8.0 | grep -x 1")
+	s1.until("tarn status | grep -x ' *0.8.0: node " + witness.address + ":7400'")
 	refused(s1, witness.address+":7400")
 
 	witness.sh(stop)

@@ -150,8 +150,8 @@ func (f *fleet) takesPart(ctx context.Context, name string, started time.Time) e
 		return err
 	}
 	n, _ := f.Node(name)
-	servers, err := f.api.Operator.ListRaftServers(ctx, &tarnv1.ListRaftServersRequest{})
-	for _, s := range servers.GetServers() {
+	status, err := f.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
+	for _, s := range status.GetRaftServers() {
 		heard := s.GetLastContact() != nil && s.GetLastContact().AsDuration() < time.Second
 		if s.GetAddress() == n.Address() && (s.GetLeader() || heard) {
 			return nil
