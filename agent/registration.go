@@ -110,17 +110,19 @@ func describePool(p conf.PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 	return pool
 }
 
-// features returns the host's capabilities, which share types can require. If the storage does not
-// respond, it leaves those of the storage out: the host registers anyway, and again once the storage works.
+// features returns the host's capabilities, which share types can require. If the storage has never
+// responded, it leaves those of the storage out: the host registers anyway, and again once a pool works.
 func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]string {
 	all := map[string]string{"storage_engine": cfg.Storage}
 	for _, name := range constantFeatures() {
 		all[name] = "true"
 	}
 	maps.Copy(all, exportFeatures(cfg.Export.Server))
-	able, err := s.Capabilities(ctx)
-	if err != nil {
+	if _, err := s.Capabilities(ctx); err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
+	}
+	able := s.lastKnown()
+	if able == nil {
 		return all
 	}
 	all["storage_engine"], all["storage_version"] = able.Engine, able.Version

@@ -154,7 +154,7 @@ func (n *Node) askMembers(ctx context.Context, servers []consensus.Server) (all 
 		}
 		state, hash := n.askMember(ctx, s)
 		upkeep = append(upkeep, state)
-		// Skip members that do not answer or are too old to send a hash; other checks report those.
+		// Skip members that do not answer; other checks report those.
 		if hash != "" && hash != n.policies.Policy().Hash() {
 			all = append(all, fmt.Sprintf("node %s at %s follows other rules for people than node %s", s.ID, s.Addr, n.id))
 		}

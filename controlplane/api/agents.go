@@ -182,6 +182,7 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	s.Count("report", "taken", 1)
 	req.Replicas = slices.DeleteFunc(req.GetReplicas(), func(r *tarnv1.ReplicaReport) bool { return onOtherHost(v, r.GetReplicaId(), req.GetHostId()) })
 	full := s.Soft.ReportOfAge(req, gate.ReportAge(ctx), time.Now())
+	// Without TakesUnchanged, an agent of 0.9 names all its replicas in each report.
 	out := &tarnv1.ReportResponse{WantFull: full, TakesUnchanged: true, Inquiries: s.Soft.Inquiries(req.GetHostId())}
 	out.Revocations, out.SentAt = s.revocations.listIfChanged(v, req.GetRevocationsDigest()), timestamppb.Now()
 	if full {

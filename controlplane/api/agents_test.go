@@ -219,7 +219,7 @@ func TestReportsReachTheObservation(t *testing.T) {
 		Replicas: []*tarnv1.ReplicaReport{{ReplicaId: replica.GetId(), ShareId: share.GetId(), Writable: true, UsedBytes: 5, Mountpoint: "/tank/x"}},
 		Pools:    []*tarnv1.PoolReport{{Name: "tank", TotalCapacityGib: 100_000, FreeCapacityGib: 4, Health: "DEGRADED"}},
 	})
-	if err != nil {
+	if err != nil || !res.GetTakesUnchanged() {
 		t.Fatal(res, err)
 	}
 	seen, err := op.Replicas.GetReplica(t.Context(), &tarnv1.GetRequest{Id: replica.GetId()})

@@ -18,7 +18,7 @@ func checkRevertStorage(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) e
 	host, _ := v.Host(owner.GetHostId())
 	err := workflow.CheckStorage(host)
 	if err != nil && !who.IsOperator() {
-		return gate.Refused(cause.HostDown, "id", "the storage of the share's host does not answer; ask the operator")
+		return gate.Refused(cause.Failed, "id", "the storage of the share's host does not answer; ask the operator")
 	}
 	return err
 }

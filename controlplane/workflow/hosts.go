@@ -61,7 +61,7 @@ func CheckStorage(h *tarnv1.Host) error {
 		return nil
 	}
 	const text = "the storage of host %s does not answer: `tarn doctor` there says why"
-	return refused(cause.HostDown, text, h.GetName()).err
+	return refused(cause.Failed, text, h.GetName()).err
 }
 
 func poolOf(h *tarnv1.Host, name string) *tarnv1.Pool {

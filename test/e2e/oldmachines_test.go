@@ -75,7 +75,7 @@ func TestOldAgentIsRefusedAndServesOn(t *testing.T) {
 	w.end()
 
 	// Its refusal does not hide from it that the share has moved.
-	f.must("replica", "promote", "web/az2", "--force", "--attest-host-is-down", "--allow-out-of-sync", "--reason", "test", "--wait")
+	f.must("replica", "promote", "web/az2", "--force", "--attest-host-is-down", "--reason", "test", "--wait")
 	f.eventually(time.Minute, "the old agent stops", func(context.Context) error {
 		if os.WriteFile(filepath.Join(share.GetObserved().GetMountpoint(), "late"), nil, 0o644) == nil {
 			return errors.New("it takes writes")

@@ -84,6 +84,9 @@ func (a *app) printMembersBeside(group *tarnv1.Share, r *tarnv1.Replica, policy 
 			case !p.GetOfReplica():
 				fmt.Fprintf(a.stderr, "on %s this replaces the own policy of %s; `tarn replica set %s --keep %s` brings that back within a day\n",
 					place, name, shellWord(name+"/"+place), cmp.Or(p.GetKeep(), "none"))
+			case p.GetReplaceable():
+				fmt.Fprintf(a.stderr, "%s loses its own policy %s, since not all control-plane nodes are upgraded\n",
+					name, keepText(p.GetKeep()))
 			default:
 				a.printOwnOfReplica(p, place)
 			}

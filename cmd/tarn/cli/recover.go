@@ -19,6 +19,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
+	"tarn/internal/cause"
 	"tarn/internal/display"
 	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -183,7 +184,12 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 	err = a.await(ctx, waitFlags{Timeout: 3 * restorePatience}, "the plan", func(ctx context.Context) (progress, error) {
 		plan, err = a.api.Replicas.RecoverShares(ctx, req)
 		i, patient := slices.IndexFunc(plan.GetShares(), (*tarnv1.RecoveredShare).GetWaits), time.Since(begun) < restorePatience
+		refusal, _ := client.Detail[*tarnv1.Refusal](err)
 		switch code := connect.CodeOf(err); {
+		case refusal.GetReason() == cause.Failed:
+			return progress{}, err
+		case code == connect.CodeUnimplemented: // so a leader of 0.9 refuses a host whose storage fails
+			return progress{}, fail(exitRefused, "%s cannot receive a recovery", req.GetToHost()).next("`tarn doctor` there says why")
 		case code == connect.CodeFailedPrecondition && patient:
 			return progress{text: command.ErrorText(err), fraction: -1}, nil
 		case code == connect.CodeFailedPrecondition:

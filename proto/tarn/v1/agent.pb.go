@@ -2442,7 +2442,7 @@ type ReportResponse struct {
 	// Client connections that the owners of this host's secondaries have reported. Only in response to a
 	// report with full or rest_unchanged.
 	Connections []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
-	// The leader's time. Unset if the leader is too old to compare clocks.
+	// The leader's time.
 	SentAt *timestamppb.Timestamp `protobuf:"bytes,350,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	// A host that has a share in common with this one has a clock that differs by more than a day. Unset if the
 	// leader has not compared them.

@@ -62,7 +62,7 @@ const (
 	RefusalReason_REFUSAL_REASON_HOST_DOWN RefusalReason = 17
 	// The record is deleted, or is being deleted or unmanaged.
 	RefusalReason_REFUSAL_REASON_DELETED RefusalReason = 18
-	// A record has an error status, or its data are damaged.
+	// A record has an error status, its data are damaged, or a host's storage does not answer.
 	RefusalReason_REFUSAL_REASON_FAILED RefusalReason = 19
 	// Snapshots have to be deleted first.
 	RefusalReason_REFUSAL_REASON_HAS_SNAPSHOTS RefusalReason = 20

@@ -3360,7 +3360,7 @@ type MemberPolicy struct {
 	Keep string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	// It was set on the member's replica. Otherwise it is the member's extra spec.
 	OfReplica bool `protobuf:"varint,3,opt,name=of_replica,json=ofReplica,proto3" json:"of_replica,omitempty"`
-	// No longer set.
+	// A change of the group's replica replaces it. Only a leader of 0.9 sets this, while its log is below version 14.
 	Replaceable   bool `protobuf:"varint,4,opt,name=replaceable,proto3" json:"replaceable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7173,7 +7173,7 @@ type ManageFinding struct {
 	// Set if a tree was asked about. container means that its root holds no files, and becomes no member.
 	Tree      *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	Container bool        `protobuf:"varint,331,opt,name=container,proto3" json:"container,omitempty"`
-	// The snapshots of the dataset, or of its tree, that the policy would remove. Unset if the host is too old to say.
+	// The snapshots of the dataset, or of its tree, that the policy would remove.
 	ExpiringSnapshots *int32 `protobuf:"varint,350,opt,name=expiring_snapshots,json=expiringSnapshots,proto3,oneof" json:"expiring_snapshots,omitempty"`
 	// The datasets above it, or in its tree, whose quota counts snapshots; at most 10 of quota_count.
 	QuotaDatasets []string `protobuf:"bytes,351,rep,name=quota_datasets,json=quotaDatasets,proto3" json:"quota_datasets,omitempty"`
@@ -7199,7 +7199,7 @@ type ManageFinding struct {
 	PoolKey bool `protobuf:"varint,540,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	// The encrypted dataset below which the copy would be stored without encryption.
 	UnencryptedBelow string `protobuf:"bytes,541,opt,name=unencrypted_below,json=unencryptedBelow,proto3" json:"unencrypted_below,omitempty"`
-	// Unset for a backup, and if the host is too old to say.
+	// Unset for a backup.
 	Ways *Ways `protobuf:"bytes,600,opt,name=ways,proto3" json:"ways,omitempty"`
 	// The obstacle is about ways.exports, and there is no other.
 	OnlyExports bool `protobuf:"varint,601,opt,name=only_exports,json=onlyExports,proto3" json:"only_exports,omitempty"`
@@ -9301,7 +9301,7 @@ type Pool struct {
 	FullName string `protobuf:"bytes,42,opt,name=full_name,json=fullName,proto3" json:"full_name,omitempty"`
 	// The name that the pool had on this host. Its replicas get the new one.
 	FormerName string `protobuf:"bytes,360,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
-	// Unset if there are none that matter, or the agent is too old to say.
+	// Unset if there are none that matter.
 	Reservations  *Reservations `protobuf:"bytes,740,opt,name=reservations,proto3" json:"reservations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
