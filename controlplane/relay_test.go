@@ -296,8 +296,13 @@ func TestNodeThatHasNotAppliedItsLogAsksForARepetition(t *testing.T) {
 	}
 	h.await("a status that says why", func() bool {
 		code, _, text := byCertificate.post("OperatorService/GetStatus", stale)
-		return code == http.StatusOK && strings.Contains(text, "NO_LEADER")
+		return code == http.StatusOK && strings.Contains(text, "NO_LEADER") && strings.Contains(text, "logNotApplied")
 	})
+	// The client gives up long before its patience ends.
+	_, err = h.operator().Shares.ListShares(t.Context(), &tarnv1.ListSharesRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
+	if !client.IsLogNotApplied(err) {
+		t.Errorf("the client's stale read: %v", err)
+	}
 
 	start(stopped[1])
 	byToken.survives(h)

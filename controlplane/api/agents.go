@@ -113,6 +113,9 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 	if s.Quorum.Unsure() || s.State.View().Index() < req.GetMinIndex() {
 		return nil, mayBeOld()
 	}
+	if h, _ := s.State.View().Host(req.GetHostId()); isOld(h) {
+		return s.withoutOrders(ctx, req)
+	}
 	news, err := s.awaitRevision(ctx, req)
 	if err != nil {
 		return nil, err
@@ -124,12 +127,7 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 		}
 		return &tarnv1.AssignmentsResponse{Revision: req.GetAfterRevision(), Unchanged: true, UnknownHost: !known}, nil
 	}
-	v := s.State.View()
-	h, _ := v.Host(req.GetHostId())
-	if refusal := checkRelease(h); refusal != nil { // it might misread an order, and destroy data
-		return nil, refusal
-	}
-	return assignment.Answer(v, req), nil
+	return assignment.Answer(s.State.View(), req), nil
 }
 
 func mayBeOld() error {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -8,34 +9,39 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/assignment"
+	"tarn/internal/loop"
 	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
-// An agent from before release.Oldest cannot register, report, poll or get a lease, so all other code sees a host that
-// is cut off. Its renewals still tell it which of its rights have ended.
+// An agent from before release.Oldest cannot register, report or get a lease, and gets no new assignments. So all other
+// code sees a host that is cut off. Its renewals still tell it which of its rights have ended.
 
-// checkRelease returns an error for a host whose release is too old. The code is unavailable, since such an agent ends
-// its standing rights at any other refusal. h may be nil.
-func checkRelease(h *tarnv1.Host) *connect.Error {
-	if h == nil || release.Of(h) >= release.Oldest {
-		return nil
-	}
-	return connect.NewError(connect.CodeUnavailable, errors.New(release.Refusal(h.GetName())))
-}
+func isOld(h *tarnv1.Host) bool { return h != nil && release.Of(h) < release.Oldest }
 
-// refuseOldAgent is checkRelease on the leader, which remembers the refusal for operators.
+// refuseOldAgent returns an error if a host that calls with this session is old. The code is unavailable, since such an
+// agent ends its standing rights at any other refusal.
 func (s *agentService) refuseOldAgent(h *tarnv1.Host, session string) error {
-	refusal := checkRelease(h)
 	switch {
-	case refusal == nil:
+	case !isOld(h):
 		return nil
 	case h.GetSessionId() != session: // the caller may have been upgraded since h was stored
 		return connect.NewError(connect.CodeUnavailable, errors.New("this agent has not registered yet"))
 	}
-	s.Soft.RefuseOld(h, refusal.Message(), time.Now())
-	return refusal
+	why := release.Refusal(h.GetName())
+	s.Soft.RefuseOld(h, why, time.Now())
+	return connect.NewError(connect.CodeUnavailable, errors.New(why))
+}
+
+// withoutOrders answers the poll of a host whose record is old, since its agent might misread an order and destroy data.
+// The answer has the present revision: if only a restored record is old, that makes an off-site host register again.
+func (s *agentService) withoutOrders(ctx context.Context, req *tarnv1.AssignmentsRequest) (*tarnv1.AssignmentsResponse, error) {
+	if err := loop.Sleep(ctx, req.GetMaxWait().AsDuration()); err != nil {
+		return nil, err
+	}
+	revision, _ := s.State.View().HostRevision(req.GetHostId())
+	return &tarnv1.AssignmentsResponse{Revision: max(revision, req.GetAfterRevision()), Unchanged: true}, nil
 }
 
 // describedBy returns what a host's agent has said of itself: in its registration if that was refused for its release,

@@ -88,10 +88,10 @@ func TestRunningOldAgentIsRefusedByName(t *testing.T) {
 		t.Error("no problem names it")
 	}
 
-	web := apitest.HTTPClient(t, a.TLS(identity.Subject{Role: identity.RoleAgent, ID: a.record.GetId()}))
-	poll := &tarnv1.AssignmentsRequest{HostId: a.record.GetId()}
-	if got := post(t, web, a.Addr, tarnv1connect.AgentServiceAssignmentsProcedure, poll); got.code != "unavailable" {
-		t.Errorf("its poll: %s: %s", got.code, got.message)
+	revision, _ := a.FSM.View().HostRevision(a.record.GetId())
+	news, err := a.agentOf(a.record.GetId()).Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: a.record.GetId()})
+	if err != nil || !proto.Equal(news, &tarnv1.AssignmentsResponse{Revision: revision, Unchanged: true}) {
+		t.Errorf("its poll: %v, %v", news, err)
 	}
 
 	// An agent of 0.9 has no number either.

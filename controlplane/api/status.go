@@ -18,7 +18,8 @@ import (
 func (s *operators) GetStatus(ctx context.Context, req *tarnv1.GetStatusRequest) (*tarnv1.ClusterStatus, error) {
 	asked := time.Now()
 	v, err := s.read(ctx, req.GetConsistency())
-	if errors.Is(err, consensus.ErrLogNotApplied) { // the status says why no node leads
+	notApplied := errors.Is(err, consensus.ErrLogNotApplied)
+	if notApplied { // the status says why no node leads
 		v, err = s.State.View(), nil
 	}
 	if err != nil {
@@ -29,6 +30,7 @@ func (s *operators) GetStatus(ctx context.Context, req *tarnv1.GetStatusRequest)
 		return nil, err
 	}
 	out := found.statusSince(asked)
+	out.LogNotApplied = notApplied
 	if out.GetAge() != nil { // callers choose nodes by these, for example to remove one
 		_, now := s.statusInput(v, gate.From(ctx))
 		out.RaftServers, out.Node = now.GetRaftServers(), now.GetNode()

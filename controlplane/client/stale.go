@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"tarn/internal/cause"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -36,7 +38,7 @@ func (f *follower) readOrStale(ctx context.Context, req readRequest, run func(co
 	defer m.Set(field, m.Get(field))
 	m.Set(field, protoreflect.ValueOfEnum(tarnv1.Consistency_CONSISTENCY_STALE.Number()))
 	res, err := run(ctx)
-	if err == nil || connect.IsWireError(err) {
+	if err == nil || connect.IsWireError(err) && !IsLogNotApplied(err) {
 		if at := f.leaderless.Load(); at == nil || time.Since(*at) > f.cfg.StaleAfter {
 			f.leaderless.Store(new(time.Now()))
 		}
@@ -49,3 +51,21 @@ func (f *follower) readOrStale(ctx context.Context, req readRequest, run func(co
 
 // ReadStale reports whether any read has fallen back to a node's own state, after Config.StaleAfter.
 func (c *Client) ReadStale() bool { return c.follow != nil && c.follow.leaderless.Load() != nil }
+
+// electionPatience is how long a stale read is repeated while nodes answer that they have not applied their logs.
+const electionPatience = 2 * time.Second
+
+// awaitsLogInVain reports whether an attempt has failed for a log that is not applied, as others did for too long.
+func (c *call) awaitsLogInVain(err error) bool {
+	if !IsLogNotApplied(err) {
+		return false
+	}
+	c.notAppliedAt = cmp.Or(c.notAppliedAt, time.Now())
+	return time.Since(c.notAppliedAt) > electionPatience
+}
+
+// IsLogNotApplied reports whether a stale read has failed because the node has heard no leader since its start.
+func IsLogNotApplied(err error) bool {
+	refusal, _ := Detail[*tarnv1.Refusal](err)
+	return refusal.GetReason() == cause.LogNotApplied
+}

@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/schedule"
+	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -96,7 +97,8 @@ func fromCluster(err error, requestID string) *connect.Error {
 	case errors.Is(err, consensus.ErrNotRunning), errors.Is(err, consensus.ErrBusy):
 		return shortlyUnavailable(errors.New("node cannot take the request now, retry"))
 	case errors.Is(err, consensus.ErrLogNotApplied):
-		return shortlyUnavailable(errors.New("this node has started, and cannot apply its log before it hears a leader; `tarn status` says more"))
+		why := errors.New("this node has heard no leader since its start, so it knows no records")
+		return shortlyUnavailable(&cause.Error{Reason: cause.LogNotApplied, Err: why})
 	case errors.Is(err, consensus.ErrConflict):
 		return connect.NewError(connect.CodeFailedPrecondition, err)
 	case errors.Is(err, identity.ErrToken):

@@ -40,12 +40,13 @@ const (
 	Unsupported      = tarnv1.RefusalReason_REFUSAL_REASON_UNSUPPORTED
 	Misconfigured    = tarnv1.RefusalReason_REFUSAL_REASON_MISCONFIGURED
 	Conflict         = tarnv1.RefusalReason_REFUSAL_REASON_CONFLICT
+	LogNotApplied    = tarnv1.RefusalReason_REFUSAL_REASON_LOG_NOT_APPLIED
 )
 
 // Detail returns the error detail for a reason.
 func Detail(reason tarnv1.RefusalReason) *tarnv1.Refusal {
 	switch reason {
-	case TooManyRequests, Unavailable, Busy, PromotionRunning, NotInSync, NotReported:
+	case TooManyRequests, Unavailable, Busy, PromotionRunning, NotInSync, NotReported, LogNotApplied:
 		return &tarnv1.Refusal{Reason: reason, WaitingHelps: true}
 	}
 	return &tarnv1.Refusal{Reason: reason}

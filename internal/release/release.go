@@ -1,7 +1,11 @@
 // Package release numbers tarn's releases. It is the one place that tells which release a host runs.
 package release
 
-import tarnv1 "tarn/proto/tarn/v1"
+import (
+	"fmt"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
 
 // Number identifies a release. It rises with each one: 9 is 0.9.
 type Number uint32
@@ -28,5 +32,6 @@ func Of(h *tarnv1.Host) Number {
 
 // Refusal says why the named machine, whose release is older than Oldest, is refused, and what helps.
 func Refusal(name string) string {
-	return name + " runs a release before 0.9: upgrade " + name + " to 0.9 first, or stop all machines and upgrade them together"
+	const text = "%s runs a release before 0.9: upgrade %[1]s to 0.9 first, or stop all machines that are as old, and upgrade them"
+	return fmt.Sprintf(text, name)
 }

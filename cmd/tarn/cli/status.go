@@ -55,14 +55,7 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 		fmt.Fprintf(w, "age       %s: in a large cluster, one status serves all callers for some seconds\n", age.Round(time.Second))
 	}
 	machines := len(s.GetRaftServers()) > 0 // Raft servers are hidden from project members
-	if machines {
-		fmt.Fprintf(w, "hosts     %d up, %d down, %d disabled\n", s.GetHostsUp(), s.GetHostsDown(), s.GetHostsDisabled())
-	}
-	fmt.Fprintf(w, "shares    %d, %d not served, %d in error\n", s.GetShares(), s.GetSharesNotServed(), s.GetSharesError())
-	fmt.Fprintf(w, "replicas  %d: %d active, %d in_sync, %d out_of_sync, %d in error\n", s.GetReplicas(),
-		s.GetReplicasActive(), s.GetReplicasInSync(), s.GetReplicasOutOfSync(), s.GetReplicasError())
-	fmt.Fprintf(w, "lag       worst %s, %d beyond their RPO; %d promotions running\n",
-		a.worstLag(ctx, s), s.GetMissedRpo(), s.GetPromotionsRunning())
+	printCounts(ctx, a, w, s, machines)
 	if s.GetLeaseWait() != nil {
 		fmt.Fprintf(w, "leases    run out at most %s after their last grant\n", s.GetLeaseWait().AsDuration())
 	}
@@ -80,6 +73,21 @@ func printStatus(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStat
 	nodes := raftView
 	nodes.key = []string{"ADDRESS"}
 	return nodes.printList(a, w, s.GetRaftServers())
+}
+
+func printCounts(ctx context.Context, a *app, w io.Writer, s *tarnv1.ClusterStatus, machines bool) {
+	if s.GetLogNotApplied() {
+		fmt.Fprintln(w, "shares    unknown: this node has heard no leader since its start")
+		return
+	}
+	if machines {
+		fmt.Fprintf(w, "hosts     %d up, %d down, %d disabled\n", s.GetHostsUp(), s.GetHostsDown(), s.GetHostsDisabled())
+	}
+	fmt.Fprintf(w, "shares    %d, %d not served, %d in error\n", s.GetShares(), s.GetSharesNotServed(), s.GetSharesError())
+	fmt.Fprintf(w, "replicas  %d: %d active, %d in_sync, %d out_of_sync, %d in error\n", s.GetReplicas(),
+		s.GetReplicasActive(), s.GetReplicasInSync(), s.GetReplicasOutOfSync(), s.GetReplicasError())
+	fmt.Fprintf(w, "lag       worst %s, %d beyond their RPO; %d promotions running\n",
+		a.worstLag(ctx, s), s.GetMissedRpo(), s.GetPromotionsRunning())
 }
 
 // quorumLines describes the consequences of losing each machine.

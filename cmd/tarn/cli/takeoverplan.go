@@ -18,6 +18,11 @@ import (
 func (c *takeoverCmd) planWithoutLeader(ctx context.Context, a *app, other *tarnv1.OtherNode) error {
 	const stale = tarnv1.Consistency_CONSISTENCY_STALE
 	hosts, err := a.api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{Consistency: stale})
+	if client.IsLogNotApplied(err) {
+		fmt.Fprintln(a.stderr, "This node has heard no leader since its start, so it does not know which shares would move.")
+		fmt.Fprintln(a.stderr, "The takeover prints them with their losses, and on a terminal it asks.")
+		return nil
+	}
 	if err != nil {
 		return err
 	}

@@ -1436,7 +1436,9 @@ type ClusterStatus struct {
 	SharesServedInIsolation int32 `protobuf:"varint,242,opt,name=shares_served_in_isolation,json=sharesServedInIsolation,proto3" json:"shares_served_in_isolation,omitempty"`
 	// How long ago this status was made. Only a large cluster sets it: its operators share one status for some seconds.
 	// raft_servers and node are always of now.
-	Age           *durationpb.Duration `protobuf:"bytes,770,opt,name=age,proto3" json:"age,omitempty"`
+	Age *durationpb.Duration `protobuf:"bytes,770,opt,name=age,proto3" json:"age,omitempty"`
+	// The node has heard no leader since its start. Its counts of hosts, shares and replicas say nothing then.
+	LogNotApplied bool `protobuf:"varint,800,opt,name=log_not_applied,json=logNotApplied,proto3" json:"log_not_applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1763,6 +1765,13 @@ func (x *ClusterStatus) GetAge() *durationpb.Duration {
 		return x.Age
 	}
 	return nil
+}
+
+func (x *ClusterStatus) GetLogNotApplied() bool {
+	if x != nil {
+		return x.LogNotApplied
+	}
+	return false
 }
 
 type RaftServer struct {
@@ -4592,7 +4601,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1dListAvailabilityZonesResponse\x12H\n" +
 	"\x12availability_zones\x18\x01 \x03(\v2\x19.tarn.v1.AvailabilityZoneR\x11availabilityZones\"J\n" +
 	"\x10GetStatusRequest\x126\n" +
-	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\xcd\r\n" +
+	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\xf6\r\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -4643,7 +4652,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
 	"third_vote\x18\xf1\x01 \x01(\bR\tthirdVote\x12<\n" +
 	"\x1ashares_served_in_isolation\x18\xf2\x01 \x01(\x05R\x17sharesServedInIsolation\x12,\n" +
-	"\x03age\x18\x82\x06 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xbc\x01\n" +
+	"\x03age\x18\x82\x06 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12'\n" +
+	"\x0flog_not_applied\x18\xa0\x06 \x01(\bR\rlogNotApplied\"\xbc\x01\n" +
 	"\n" +
 	"RaftServer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +

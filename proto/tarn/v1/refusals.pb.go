@@ -96,6 +96,8 @@ const (
 	RefusalReason_REFUSAL_REASON_MISCONFIGURED RefusalReason = 34
 	// The request contradicts the present state in another way.
 	RefusalReason_REFUSAL_REASON_CONFLICT RefusalReason = 35
+	// The node has heard no leader since its start, so it knows no records. Waiting helps while a majority runs.
+	RefusalReason_REFUSAL_REASON_LOG_NOT_APPLIED RefusalReason = 36
 )
 
 // Enum value maps for RefusalReason.
@@ -137,6 +139,7 @@ var (
 		33: "REFUSAL_REASON_UNSUPPORTED",
 		34: "REFUSAL_REASON_MISCONFIGURED",
 		35: "REFUSAL_REASON_CONFLICT",
+		36: "REFUSAL_REASON_LOG_NOT_APPLIED",
 	}
 	RefusalReason_value = map[string]int32{
 		"REFUSAL_REASON_UNSPECIFIED":       0,
@@ -175,6 +178,7 @@ var (
 		"REFUSAL_REASON_UNSUPPORTED":       33,
 		"REFUSAL_REASON_MISCONFIGURED":     34,
 		"REFUSAL_REASON_CONFLICT":          35,
+		"REFUSAL_REASON_LOG_NOT_APPLIED":   36,
 	}
 )
 
@@ -266,7 +270,7 @@ const file_tarn_v1_refusals_proto_rawDesc = "" +
 	"\x16tarn/v1/refusals.proto\x12\atarn.v1\"^\n" +
 	"\aRefusal\x12.\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x16.tarn.v1.RefusalReasonR\x06reason\x12#\n" +
-	"\rwaiting_helps\x18\x02 \x01(\bR\fwaitingHelps*\xea\b\n" +
+	"\rwaiting_helps\x18\x02 \x01(\bR\fwaitingHelps*\x8e\t\n" +
 	"\rRefusalReason\x12\x1e\n" +
 	"\x1aREFUSAL_REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REFUSAL_REASON_INVALID\x10\x01\x12\x1c\n" +
@@ -304,7 +308,8 @@ const file_tarn_v1_refusals_proto_rawDesc = "" +
 	"\x14REFUSAL_REASON_ENDED\x10 \x12\x1e\n" +
 	"\x1aREFUSAL_REASON_UNSUPPORTED\x10!\x12 \n" +
 	"\x1cREFUSAL_REASON_MISCONFIGURED\x10\"\x12\x1b\n" +
-	"\x17REFUSAL_REASON_CONFLICT\x10#B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x17REFUSAL_REASON_CONFLICT\x10#\x12\"\n" +
+	"\x1eREFUSAL_REASON_LOG_NOT_APPLIED\x10$B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_refusals_proto_rawDescOnce sync.Once
