@@ -113,9 +113,6 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 	if s.Quorum.Unsure() || s.State.View().Index() < req.GetMinIndex() {
 		return nil, mayBeOld()
 	}
-	if h, _ := s.State.View().Host(req.GetHostId()); isOld(h) {
-		return s.withoutOrders(ctx, req)
-	}
 	news, err := s.awaitRevision(ctx, req)
 	if err != nil {
 		return nil, err
@@ -125,7 +122,7 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 		if known && !s.Cluster.HearsLeader() { // the agent would stay with a node that is cut off, and miss a new epoch
 			return nil, mayBeOld()
 		}
-		return &tarnv1.AssignmentsResponse{Revision: req.GetAfterRevision(), Unchanged: true, UnknownHost: !known}, nil
+		return &tarnv1.AssignmentsResponse{Revision: revisionWithoutNews(s.State.View(), req), Unchanged: true, UnknownHost: !known}, nil
 	}
 	return assignment.Answer(s.State.View(), req), nil
 }
@@ -139,8 +136,10 @@ func mayBeOld() error {
 func (s *agentService) awaitRevision(ctx context.Context, req *tarnv1.AssignmentsRequest) (bool, error) {
 	timer := time.After(req.GetMaxWait().AsDuration())
 	for {
-		revision, changed := s.State.View().HostRevision(req.GetHostId())
-		if revision > req.GetAfterRevision() {
+		v := s.State.View()
+		revision, changed := v.HostRevision(req.GetHostId())
+		h, _ := v.Host(req.GetHostId())
+		if revision > req.GetAfterRevision() && !isOld(h) { // an old agent might misread an order, and destroy data
 			return true, nil
 		}
 		select {

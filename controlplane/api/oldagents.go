@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -9,7 +8,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/assignment"
-	"tarn/internal/loop"
 	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -34,14 +32,14 @@ func (s *agentService) refuseOldAgent(h *tarnv1.Host, session string) error {
 	return connect.NewError(connect.CodeUnavailable, errors.New(why))
 }
 
-// withoutOrders answers the poll of a host whose record is old, since its agent might misread an order and destroy data.
-// The answer has the present revision: if only a restored record is old, that makes an off-site host register again.
-func (s *agentService) withoutOrders(ctx context.Context, req *tarnv1.AssignmentsRequest) (*tarnv1.AssignmentsResponse, error) {
-	if err := loop.Sleep(ctx, req.GetMaxWait().AsDuration()); err != nil {
-		return nil, err
+// revisionWithoutNews returns the revision for the answer to a poll that brings no assignments. A host with an old record
+// gets the present one. If a restore has brought that record back, an off-site host sees a leap, and registers again.
+func revisionWithoutNews(v *raftfsm.View, req *tarnv1.AssignmentsRequest) uint64 {
+	if h, _ := v.Host(req.GetHostId()); !isOld(h) {
+		return req.GetAfterRevision()
 	}
-	revision, _ := s.State.View().HostRevision(req.GetHostId())
-	return &tarnv1.AssignmentsResponse{Revision: max(revision, req.GetAfterRevision()), Unchanged: true}, nil
+	revision, _ := v.HostRevision(req.GetHostId())
+	return max(revision, req.GetAfterRevision())
 }
 
 // describedBy returns what a host's agent has said of itself: in its registration if that was refused for its release,

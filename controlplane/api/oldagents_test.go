@@ -94,6 +94,15 @@ func TestRunningOldAgentIsRefusedByName(t *testing.T) {
 		t.Errorf("its poll: %v, %v", news, err)
 	}
 
+	// A node that is cut off may have only an old record of a host that is upgraded by now.
+	a.CutOff.Store(true)
+	web := apitest.HTTPClient(t, a.TLS(identity.Subject{Role: identity.RoleAgent, ID: a.record.GetId()}))
+	poll := &tarnv1.AssignmentsRequest{HostId: a.record.GetId()}
+	if got := post(t, web, a.Addr, tarnv1connect.AgentServiceAssignmentsProcedure, poll); got.code != "unavailable" {
+		t.Errorf("the host is not sent to another node: %s: %s", got.code, got.message)
+	}
+	a.CutOff.Store(false)
+
 	// An agent of 0.9 has no number either.
 	a.record.SessionId, a.record.Capabilities[extraspec.KeepsNamesCapability] = "upgraded", "true"
 	if _, err := a.agentOf(a.record.GetId()).Register(t.Context(), &tarnv1.RegisterRequest{Host: a.record}); err != nil || a.isNamed() {

@@ -93,6 +93,7 @@ type members struct {
 	id string
 	// deposed says that another node leads.
 	deposed *atomic.Bool
+	cutOff  *atomic.Bool
 }
 
 func (m members) Leader() (string, string, uint64) {
@@ -104,10 +105,11 @@ func (m members) Leader() (string, string, uint64) {
 func (m members) IsLeader() bool { return !m.deposed.Load() }
 
 // HearsLeader implements api.Cluster.
-func (members) HearsLeader() bool { return true }
+func (m members) HearsLeader() bool { return !m.cutOff.Load() }
 
 // HasAppliedLog implements api.Cluster.
 func (members) HasAppliedLog() bool { return true }
+
 func (m members) Servers() ([]consensus.Server, error) {
 	return []consensus.Server{{ID: m.id, Addr: LeaderAddr, Voter: true}}, nil
 }

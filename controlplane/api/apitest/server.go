@@ -42,6 +42,7 @@ type Server struct {
 	Auditor  *Auditor
 	policies *switched
 	Deposed  atomic.Bool // another node leads
+	CutOff   atomic.Bool // this node hears no leader
 }
 
 // switched is a policy that a test changes.
@@ -90,7 +91,7 @@ func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *
 	// A host that never reports would count as silent in a slow test. Tests of silence call Lead themselves.
 	soft.Lead(time.Now().Add(time.Hour))
 	s.Leases.Lead(time.Now())
-	node := members{uuid.NewString(), &s.Deposed}
+	node := members{uuid.NewString(), &s.Deposed, &s.CutOff}
 	none := func() []string { return nil }
 	s.Config = api.Config{
 		NodeID: node.id, ClusterID: "test", State: fsm, Log: s.Log, Cluster: node, Membership: node, Quorum: threeVotes{},
