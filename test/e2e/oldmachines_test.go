@@ -19,9 +19,6 @@ import (
 	"tarn/raftfsm"
 )
 
-// refusedRelease is the newest release whose machines are refused.
-const refusedRelease = "04762687"
-
 func TestUpgradeUnderAWriter(t *testing.T) {
 	f := newFleet(t, testenv.LastRelease)
 	w := f.write(f.addShare())
@@ -32,7 +29,7 @@ func TestUpgradeUnderAWriter(t *testing.T) {
 
 // A member that has been silent since the upgrade before keeps the log at that release's version.
 func TestUpgradeOfALogThatWasNotRaised(t *testing.T) {
-	f := newFleet(t, refusedRelease)
+	f := newFleet(t, testenv.RefusedRelease)
 	share := f.addShare()
 	f.check(f.Kill(t.Context(), "control3"))
 	running := []string{"control1", "control2", "agent1", "agent2", "agent3"}
@@ -51,7 +48,7 @@ func TestUpgradeOfALogThatWasNotRaised(t *testing.T) {
 }
 
 func TestNodeDoesNotStayBesideOldNodes(t *testing.T) {
-	f := newFleet(t, refusedRelease)
+	f := newFleet(t, testenv.RefusedRelease)
 	w := f.write(f.addShare())
 	f.install(suite.binary, "control1")
 	f.endsSaying("control1", "to 0.9 first, or stop all machines")
@@ -61,7 +58,7 @@ func TestNodeDoesNotStayBesideOldNodes(t *testing.T) {
 }
 
 func TestOldAgentIsRefusedAndServesOn(t *testing.T) {
-	f := newFleet(t, refusedRelease)
+	f := newFleet(t, testenv.RefusedRelease)
 	share := f.addShare("-e", "tarn:on_isolation=serve")
 	last := buildCommit(t, testenv.LastRelease)
 	w := f.write(share)

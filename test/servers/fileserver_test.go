@@ -4,13 +4,14 @@ import "testing"
 
 const makeRaidz = `zpool create tank raidz /dev/disk/by-id/scsi-*disk[012]; zfs create -o canmount=off tank/reserved`
 
-// olderFileServer has the datasets of fileServer, and the exports and the bind mount that the last release leaves alone.
+// olderFileServer has the datasets of fileServer, and the exports and the bind mount that 0.8 leaves alone.
 const olderFileServer = fileServer + `; sed -i '/fsid=0/d; /^.tank.srv/d' /etc/exports; sed -i 's/ bind,/ bind,nofail,/' /etc/fstab; exportfs -ra`
 
 // reserveMost leaves a pool nearly full by its usable space, and nearly empty by the figures of zpool list.
 const reserveMost = "zfs set refreservation=$(($(zfs get -Hpo value available tank) * 9 / 10)) tank/reserved"
 
-// TestFileServerKeepsAllInAnUpgrade upgrades the last release beside foreign exports and a bind mount, on a raidz.
+// TestFileServerKeepsAllInAnUpgrade upgrades 0.8, by way of the last release, beside foreign exports and a bind mount,
+// on a raidz.
 func TestFileServerKeepsAllInAnUpgrade(t *testing.T) {
 	const squashed = "65534 1234"
 	s := newSite(t, true)
@@ -21,10 +22,10 @@ func TestFileServerKeepsAllInAnUpgrade(t *testing.T) {
 
 	s.step("setup", func() {
 		s.together(s1.boots("nopool"), s2.boots("nopool"), client.boots("nopool"))
-		s.together(s1.runs(makeRaidz+"; "+olderFileServer+"; cd released; "+install), s2.runs(makeRaidz+"; cd released; "+install))
+		s.together(s1.runs(makeRaidz+"; "+olderFileServer+"; cd older; "+install), s2.runs(makeRaidz+"; cd older; "+install))
 		s.pair(twoServers)
 		s.longerLeases(s1, s2)
-		s.until(s1, replicateTree+" --yes") // the last release gives up on its plans now and then
+		s.until(s1, replicateTree+" --yes") // 0.8 gives up on its plans now and then
 		s.together(s1.runs(reserveMost), s2.runs(reserveMost))
 		s.hasAccess(s1, access)
 		copies = s.sh(s2, listCopies)
@@ -32,9 +33,12 @@ func TestFileServerKeepsAllInAnUpgrade(t *testing.T) {
 	s.step("upgrade", func() {
 		w := s.write(export{"bound", "s1:/export/media", "/pub", "/tank/srv/media/pub"}, export{"other", "s1:/tank/other", "/pub", "/tank/other/pub"},
 			export{"member", "s1:/tank/srv", "/docs/pub", "/tank/srv/docs/pub"})
-		s.sh(s2, install)
-		w.goOn()
-		s.sh(s1, install)
+		for _, dir := range []string{"released", "."} {
+			s.until(s2, "cd "+dir+"; "+install) // the leader may not have heard of the upgrade before yet
+			w.goOn()
+			s.until(s1, "cd "+dir+"; "+install)
+			w.goOn()
+		}
 		s.until(s1, "tarn check | grep pool_nearly_full")
 		w.endWithLocks(s1)
 		s.sh(client, unmountAll)

@@ -19,7 +19,7 @@ import (
 
 var (
 	keptMachines = flag.String("machines", os.Getenv("TARN_MACHINES"), "directory of machines that stay after the test")
-	builtDebs    = flag.String("packages", "", "directory with tarn_*.deb and released/tarn_*.deb, which are built otherwise")
+	builtDebs    = flag.String("packages", "", "directory with tarn_*.deb, also in released and older, which are built otherwise")
 )
 
 const (
@@ -58,9 +58,11 @@ func buildPackages(t *testing.T, withRelease bool) string {
 	dir := t.TempDir()
 	script := `make deb DIST="$0"`
 	if withRelease {
-		script += `; git archive --prefix=src/ "$1" | tar -xC "$2"; make -C "$2/src" deb DIST="$0/released" VERSION=0.9.0 TOOLS="$PWD/.tools/bin"`
+		script += `
+			release() { git archive --prefix="$1/" "$2" | tar -xC "$sources"; make -C "$sources/$1" deb DIST="$0/$1" VERSION="$3" TOOLS="$PWD/.tools/bin"; }
+			sources=$3; release released "$1" 0.9.0; release older "$2" 0.8.0`
 	}
-	build := exec.Command("sh", "-ec", script, dir, testenv.LastRelease, t.TempDir())
+	build := exec.Command("sh", "-ec", script, dir, testenv.LastRelease, testenv.RefusedRelease, t.TempDir())
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the packages: %v\n%s", err, out)
