@@ -176,7 +176,7 @@ var modules = map[string][]string{
 	"raftfsm":               {"github.com/hashicorp/raft", "github.com/google/btree", "google.golang.org/protobuf"},
 	"controlplane/schedule": {"github.com/google/btree", "google.golang.org/protobuf"},
 	"controlplane/policy":   {"go.yaml.in/yaml/v3"},
-	"zfs":                   {"golang.org/x/sys"},
+	"zfs":                   {"golang.org/x/sys", "github.com/cespare/xxhash/v2"},
 	"metrics":               {"github.com/prometheus", "github.com/hashicorp/go-metrics"},
 	// Record marking and credentials of RPC are a library's; its NFS messages know ASCII names only.
 	"agent/inplace":     {"golang.org/x/sys"},

@@ -1,6 +1,7 @@
 package zfs_test
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
@@ -62,16 +63,8 @@ func spoil(t *testing.T, path string, data []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := 0
-	for i := strings.Index(string(all), string(data)); i >= 0; n++ {
-		clear(all[i : i+512])
-		next := strings.Index(string(all[i+512:]), string(data))
-		if next < 0 {
-			break
-		}
-		i += 512 + next
+	if !bytes.Contains(all, data) {
+		t.Fatal("the data are not in the file")
 	}
-	if err := os.WriteFile(path, all, 0o600); err != nil || n == 0 && !strings.Contains(string(all), "find me") {
-		t.Fatalf("spoiled %d places, %v", n, err)
-	}
+	ok(t, os.WriteFile(path, bytes.ReplaceAll(all, data, make([]byte, len(data))), 0o600))
 }

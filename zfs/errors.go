@@ -34,6 +34,7 @@ var (
 	ErrReadOnly        = errors.New("dataset is read-only")
 	ErrNotMounted      = errors.New("not mounted")
 	ErrKey             = errors.New("encryption key is not available or does not fit")
+	ErrUnreadable      = errors.New("some data cannot be read")
 	ErrHung            = errors.New("command did not end in time")
 	ErrStalled         = errors.New("receive takes nothing more")
 	ErrToolMissing     = errors.New("zfs tools cannot be run")

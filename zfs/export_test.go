@@ -1,6 +1,7 @@
 package zfs
 
 import (
+	"bytes"
 	"io"
 	"time"
 )
@@ -58,3 +59,11 @@ var ErrRecord = errRecord
 
 // SpliceAll moves one pipe into another.
 var SpliceAll = spliceAll
+
+// DigestsOf reads a full stream that is not raw.
+func DigestsOf(stream []byte) (all []Digest, err error) {
+	header, _ := ParseStreamHeader(stream)
+	req := DigestRequest{Snapshot: Version{GUID: header.ToGUID}, Read: func(int) error { return nil }}
+	err = digestStream(bytes.NewReader(stream), req, func(d Digest) bool { all = append(all, d); return true })
+	return all, err
+}

@@ -7,14 +7,8 @@ import (
 	"io"
 )
 
-// Record types and size limits of a stream of pool version 23.
+// Size limits of a stream of pool version 23.
 const (
-	recordObject      = 1
-	recordFreeObjects = 2
-	recordWrite       = 3
-	recordFree        = 4
-	recordEnd         = 5
-
 	oldMaxBlock = 128 << 10
 	oldMaxBonus = 320
 	maxObject   = 1 << 48
@@ -53,12 +47,8 @@ const (
 )
 
 func newGuard(head []byte, from io.Reader) *guard {
-	g := &guard{from: from, order: binary.LittleEndian}
-	if g.order.Uint64(head[8:]) != streamMagic {
-		g.order = binary.BigEndian
-	}
-	g.to = g.order.Uint64(head[40:])
-	return g
+	first := firstRecord(head)
+	return &guard{from: from, order: first.order, to: first.u64(40)}
 }
 
 // Read returns validated stream data. WriteTo is more efficient.

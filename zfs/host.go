@@ -68,6 +68,10 @@ type Host struct {
 	// remounting lets one mountAnew run at a time.
 	remounting sync.Mutex
 
+	// parameters is the directory with those of the kernel module.
+	parameters   string
+	uncompressed atomic.Bool // see cacheMayBeUncompressed
+
 	found   atomic.Bool // ZFS was found and probed; the result never changes
 	finding sync.Mutex
 	sought  time.Time
@@ -89,7 +93,7 @@ func New(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h := &Host{cfg: cfg, log: cfg.Logger, pools: slices.Clone(cfg.Pools), user: slices.Clone(cfg.UserProperties), features: map[string]poolFeatures{}}
-	h.gauges = map[string]*spaceGauge{}
+	h.gauges, h.parameters = map[string]*spaceGauge{}, moduleDir+"/parameters"
 	if h.log == nil {
 		h.log = slog.New(slog.DiscardHandler)
 	}

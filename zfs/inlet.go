@@ -13,6 +13,9 @@ import (
 // Counting checks instead of measuring time keeps a pause of the whole machine from causing a timeout.
 const stallChecks = 10
 
+// errNotLearned wraps the error of ReceiveRequest.Learned.
+var errNotLearned = errors.New("note the block sizes")
+
 // inlet is the pipe into zfs receive. It counts the bytes written or spliced into it, in order to
 // distinguish a stalled receive from a source that sends nothing.
 type inlet struct {
@@ -20,6 +23,10 @@ type inlet struct {
 	raw   syscall.RawConn
 	given atomic.Int64
 	done  func() // returned by growPipe
+
+	watch   *blockWatch // sees each byte that is not spliced
+	buffer  []byte      // for those
+	spliced bool        // the last call of Take has
 }
 
 // newInlet creates the pipe. out is its read end, for zfs receive.
@@ -37,11 +44,40 @@ func newInlet() (in *inlet, out *os.File, err error) {
 	return &inlet{file: w, raw: raw, done: done}, r, nil
 }
 
-// File returns the write end for splicing. The caller must report spliced bytes with Gave.
-func (i *inlet) File() *os.File { return i.file }
+const (
+	// worthSplicing is the smallest payload that is worth the system calls for one record.
+	worthSplicing = 16 << 10
+	inletBuffer   = 64 << 10
+)
 
-// Gave records that n bytes were put into the pipe.
-func (i *inlet) Gave(n int) { i.given.Add(int64(n)) }
+// Take splices the payloads of large records, and copies all else, so that the watch sees each record.
+func (i *inlet) Take(src Descriptor, limit int, arm func()) (int, error) {
+	if blind := i.watch.blind(); blind >= worthSplicing {
+		from, err := src.SyscallConn()
+		if err != nil {
+			return 0, err
+		}
+		n, err := Splice(i.raw, from, min(limit, blind), arm)
+		i.watch.passed(n)
+		i.given.Add(int64(n))
+		i.spliced = true
+		return n, err
+	}
+	if i.buffer == nil {
+		i.buffer = make([]byte, inletBuffer)
+	}
+	size := len(i.buffer)
+	if i.spliced { // a large record is most often followed by another
+		size = i.watch.blind() + StreamHeadSize
+	}
+	i.spliced = false
+	arm()
+	n, err := src.Read(i.buffer[:min(limit, size)])
+	if _, writeErr := i.Write(i.buffer[:n]); writeErr != nil {
+		return 0, writeErr
+	}
+	return n, err
+}
 
 // Close closes the write end. The reader gets EOF, and a blocked Write returns.
 func (i *inlet) Close() error {
@@ -51,12 +87,15 @@ func (i *inlet) Close() error {
 
 // Write writes p to the pipe, and counts each partial write as soon as it succeeds.
 func (i *inlet) Write(p []byte) (n int, err error) {
+	if err := i.watch.see(p); err != nil {
+		return 0, fmt.Errorf("%w: %w", errNotLearned, err)
+	}
 	waitErr := i.raw.Write(func(fd uintptr) bool {
 		for n < len(p) {
 			var m int
 			if m, err = syscall.Write(int(fd), p[n:]); m > 0 {
 				n += m
-				i.Gave(m)
+				i.given.Add(int64(m))
 			}
 			switch {
 			case err == nil, err == syscall.EINTR:

@@ -32,6 +32,8 @@ type Launcher interface {
 	SetRoot(ctx context.Context, dataset string, want RootDir) error
 	// Holders lists the processes that use the filesystem with the device number "major:minor".
 	Holders(ctx context.Context, device string) ([]string, error)
+	// Paths is as the method of Host.
+	Paths(ctx context.Context, dataset string, objects []uint64) ([]string, error)
 }
 
 // Launched is a tool that a Launcher started.

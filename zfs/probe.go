@@ -302,7 +302,8 @@ func (h *Host) Pools(ctx context.Context) ([]PoolStatus, error) {
 	if err := h.ready(ctx); err != nil {
 		return nil, err
 	}
-	var sum Revision // each only rises
+	h.cacheMayBeUncompressed() // the parameter may be off between two streams only
+	var sum Revision           // each only rises
 	for _, pool := range h.pools {
 		sum += h.Revision(pool)
 	}

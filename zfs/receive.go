@@ -58,10 +58,11 @@ func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader
 	if err != nil {
 		return err
 	}
-	if h.isFuse() {
-		stream = newGuard(head, stream)
+	watch := newBlockWatch(req, header, head)
+	if h.isFuse() { // it takes each block size, as a raw receiver does
+		stream, watch = newGuard(head, stream), nil
 	}
-	return h.blameReservations(ctx, h.finishReceive(ctx, req, header, h.feed(ctx, inv, head, stream)))
+	return h.blameReservations(ctx, h.finishReceive(ctx, req, header, h.feed(ctx, inv, head, stream, watch)))
 }
 
 func (h *Host) receiveInvocation(req ReceiveRequest, header StreamHeader) (invocation, error) {
@@ -114,7 +115,7 @@ func (h *Host) precheck(ctx context.Context, req ReceiveRequest, header StreamHe
 
 // feed runs zfs receive and copies head and the rest of the stream into it. If reading the stream
 // failed, it returns that error rather than the less informative one of zfs.
-func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.Reader) error {
+func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.Reader, watch *blockWatch) error {
 	if err := h.stuck.check(inv); err != nil {
 		return err
 	}
@@ -132,6 +133,7 @@ func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.
 	if err != nil {
 		return inv.refuse(ErrUnclassified, err.Error())
 	}
+	w.watch = watch
 	out, errs := &tail{limit: stderrLimit}, &tail{limit: stderrLimit}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = r, out, errs
 	began := time.Now()
@@ -154,15 +156,22 @@ func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.
 	} else if failed {
 		err = h.explain(ctx, inv, began, err, errs.String())
 		if broken != nil && ctx.Err() == nil {
-			class := ErrStreamTruncated
-			if errors.Is(broken, errRecord) {
-				class = ErrStreamCorrupt
-			}
-			err = inv.refuse(class, broken.Error())
+			err = brokenStream(inv, broken)
 		}
 	}
 	h.note(inv, began, err)
 	return err
+}
+
+// brokenStream classifies the error that has kept a stream from reaching zfs receive.
+func brokenStream(inv invocation, err error) error {
+	switch {
+	case errors.Is(err, errNotLearned):
+		return err
+	case errors.Is(err, errRecord):
+		return inv.refuse(ErrStreamCorrupt, err.Error())
+	}
+	return inv.refuse(ErrStreamTruncated, err.Error())
 }
 
 // awaitReceive waits for zfs receive to exit. There is no timeout while it keeps reading; it is killed
@@ -253,13 +262,16 @@ func pump(w *inlet, head []byte, stream io.Reader) error {
 	if _, err := w.Write(head); err != nil {
 		return err
 	}
-	if f, ok := stream.(Filer); ok {
-		if done, err := spliceAll(w.File(), f.File(), w.Gave); done {
-			return err
+	f, ok := stream.(Filer)
+	if !ok {
+		_, err := io.Copy(w, stream)
+		return err
+	}
+	for {
+		if _, err := w.Take(f.File(), pipeSize, func() {}); err != nil {
+			return Ignore(err, io.EOF)
 		}
 	}
-	_, err := io.Copy(w, stream)
-	return err
 }
 
 // copyError returns the error that kept the stream from being read to its end. It returns nil if the

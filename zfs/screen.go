@@ -28,7 +28,7 @@ func Screen(to, from *os.File, judge func(StreamHeader) error, head func(error))
 	if _, err := to.Write(first); err != nil {
 		return err
 	}
-	if done, err := spliceAll(to, from, func(int) {}); done {
+	if done, err := spliceAll(to, from); done {
 		return err
 	}
 	_, err = io.Copy(to, from)

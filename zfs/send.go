@@ -133,8 +133,18 @@ type sendStream struct {
 }
 
 // Send starts a stream. It returns once the first bytes are available or zfs has failed. The stream
-// implements Filer, and is aborted when ctx ends.
+// implements Filer, and is aborted when ctx ends. Where compressed blocks would arrive unreadable, it leaves out -c, and
+// refuses a raw stream with ErrStreamRefused.
 func (h *Host) Send(ctx context.Context, req SendRequest) (_ Stream, err error) {
+	if h.cacheMayBeUncompressed() {
+		if req, err = withoutStoredBlocks(req); err != nil {
+			return nil, err
+		}
+	}
+	return h.send(ctx, req)
+}
+
+func (h *Host) send(ctx context.Context, req SendRequest) (_ Stream, err error) {
 	defer h.cfg.Meter.Time(&ctx, "send", &err)()
 	inv, names, err := h.sendInvocation(ctx, req)
 	if err != nil {

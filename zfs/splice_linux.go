@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// spliceAll splices all data from the pipe src to the pipe dst, and calls moved for each chunk. done
-// is false if the files cannot be spliced; nothing has been moved then.
-func spliceAll(dst, src *os.File, moved func(n int)) (done bool, err error) {
+// spliceAll splices all data from the pipe src to the pipe dst. done is false if the files cannot be
+// spliced; nothing has been moved then.
+func spliceAll(dst, src *os.File) (done bool, err error) {
 	from, err := src.SyscallConn()
 	if err != nil {
 		return true, err
@@ -22,8 +22,7 @@ func spliceAll(dst, src *os.File, moved func(n int)) (done bool, err error) {
 		return true, err
 	}
 	for begun := false; ; begun = true {
-		n, err := Splice(to, from, pipeSize, func() {})
-		moved(n)
+		_, err := Splice(to, from, pipeSize, func() {})
 		switch {
 		case err == io.EOF:
 			return true, nil

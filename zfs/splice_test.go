@@ -35,11 +35,7 @@ func TestSplice(t *testing.T) {
 			return fromW.Close()
 		})
 		g.Go(func() error {
-			total := 0
-			done, err := zfs.SpliceAll(toW, fromR, func(n int) { total += n })
-			if total != len(want) {
-				t.Errorf("told of %d bytes of %d", total, len(want))
-			}
+			done, err := zfs.SpliceAll(toW, fromR)
 			if !done {
 				err = errors.New("pipes are not spliced")
 			}
@@ -71,7 +67,7 @@ func TestSpliceIntoAPipeThatIsDrainedAtOnce(t *testing.T) {
 		ok(t, errors.Join(err, fromW.Close(), fromR.SetReadDeadline(time.Now().Add(time.Minute))))
 		var g errgroup.Group
 		g.Go(func() error {
-			_, err := zfs.SpliceAll(toW, fromR, func(int) {})
+			_, err := zfs.SpliceAll(toW, fromR)
 			return errors.Join(err, toW.Close())
 		})
 		var got []byte

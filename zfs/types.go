@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -199,12 +200,18 @@ type Filer interface {
 	File() *os.File
 }
 
-// Inlet is the pipe into zfs receive. Code that splices into File must report the bytes with Gave.
-// Write does that itself.
+// Descriptor is a socket or a pipe.
+type Descriptor interface {
+	io.Reader
+	syscall.Conn
+}
+
+// Inlet is the pipe into zfs receive.
 type Inlet interface {
 	io.Writer
-	Filer
-	Gave(n int)
+	// Take moves at most limit bytes from src into the pipe, with splice(2) where that pays. It returns io.EOF at the end of
+	// src. arm is as in Splice.
+	Take(src Descriptor, limit int, arm func()) (int, error)
 }
 
 // ReceiveRequest says where a stream goes.
@@ -224,6 +231,10 @@ type ReceiveRequest struct {
 	// Have is a fresh listing of the target's versions, for engines with Capabilities.ReceiveChecks.
 	// If it is nil, Receive lists them while the sender waits.
 	Have []Version
+	// Blocks is what the target's earlier streams have shown. Learned is called when this one shows more, before ZFS gets the
+	// record that does, and perhaps from another goroutine. Its error ends the receive. Both are optional.
+	Blocks  Blocks
+	Learned func(Blocks) error
 	// Resumable keeps the data of an interrupted stream and leaves a resume token.
 	Resumable bool
 	// Properties are set on the dataset that a full stream creates. A receive never mounts a dataset;

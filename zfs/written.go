@@ -2,7 +2,6 @@ package zfs
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -62,7 +61,7 @@ func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, e
 		}
 	}
 	// A raw stream needs no key.
-	stream, err := h.Send(ctx, SendRequest{Dataset: next.Dataset, From: "@" + previous.Name, To: next.Name, Flags: StreamFlags{Raw: h.build.raw}})
+	stream, err := h.send(ctx, SendRequest{Dataset: next.Dataset, From: "@" + previous.Name, To: next.Name, Flags: StreamFlags{Raw: h.build.raw}})
 	if err != nil {
 		return ChangeData, err
 	}
@@ -77,29 +76,25 @@ func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, e
 	return change, nil
 }
 
-// recordObjectRange precedes the objects of a raw stream.
-const recordObjectRange = 9
-
 // changeOf classifies an incremental stream. It stops reading at the first record that writes a block.
 func changeOf(stream *bufio.Reader) (Change, error) {
-	record := make([]byte, StreamHeadSize)
-	if _, err := io.ReadFull(stream, record); err != nil {
+	head := make([]byte, StreamHeadSize)
+	if _, err := io.ReadFull(stream, head); err != nil {
 		return ChangeData, err
 	}
-	order := newGuard(record, nil).order
-	for change, payload := ChangeNone, order.Uint32(record[4:]); ; {
+	record := firstRecord(head)
+	for change, payload := ChangeNone, record.firstPayload(); ; payload, _ = record.payload() {
 		if _, err := stream.Discard(int(payload)); err != nil {
 			return ChangeData, err
 		}
-		if _, err := io.ReadFull(stream, record); err != nil {
+		if _, err := io.ReadFull(stream, record.bytes[:]); err != nil {
 			return ChangeData, err
 		}
-		payload = 0
-		switch order.Uint32(record) {
+		switch record.kind() {
 		case recordEnd:
 			return change, nil
-		case recordObject: // its bonus buffer follows; a raw stream has the length in another field
-			change, payload = ChangeAttributes, cmp.Or(order.Uint32(record[36:]), (order.Uint32(record[28:])+7)&^7)
+		case recordObject:
+			change = ChangeAttributes
 		case recordFree, recordFreeObjects, recordObjectRange:
 		default:
 			return ChangeData, nil

@@ -355,6 +355,9 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 		}
 		a.Holders = zfs.Holders(asked.Args[0])
 		return a, false, nil
+	case verbPaths:
+		a.Paths, err = s.paths(ctx, asked.Args)
+		return a, false, err
 	case verbClients:
 		if err := one(s.config.Policy.exportable)(asked.Args); err != nil {
 			return a, false, fmt.Errorf("%w: %w", ErrRefused, err)

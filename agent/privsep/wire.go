@@ -33,6 +33,7 @@ const (
 	verbPermits  = "permits"  // args: those of zfs
 	verbRoot     = "root"     // args: user, group, octal mode, dataset
 	verbHolders  = "holders"  // args: device
+	verbPaths    = "paths"    // args: dataset, then object numbers
 	verbClients  = "clients"  // args: mountpoint
 	verbDeadman  = "deadman"  // with two files: orders, answers
 	verbApply    = "apply"    // args: ro or rw, mountpoint; with Exports
@@ -101,6 +102,8 @@ type answer struct {
 	Class string `json:"class,omitempty"`
 
 	Holders []string `json:"holders,omitempty"`
+	// Paths is the answer to verbPaths.
+	Paths []string `json:"paths,omitempty"`
 	// Datasets is the answer to verbWritable.
 	Datasets []string `json:"datasets,omitempty"`
 	// Reported holds encoded tarn.v1.ReportedExport messages, and Rules tarn.v1.RuleError messages.

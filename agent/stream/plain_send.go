@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
-	"os"
 	"time"
 
 	"tarn/zfs"
@@ -18,9 +18,6 @@ type plainOffer struct {
 	Address string `json:"address"`
 	Ticket  []byte `json:"ticket"`
 }
-
-// filer is implemented by the streams of package zfs that are backed by a pipe.
-type filer interface{ File() *os.File }
 
 // deliverPlain responds with a ticket and sends the stream over the connection that presents it. The
 // HTTP response stays open, because its trailer carries the result.
@@ -47,16 +44,19 @@ func (s *Server) deliverPlain(w http.ResponseWriter, r *http.Request, src zfs.St
 
 func (s *Server) movePlain(conn *net.TCPConn, src zfs.Stream, moved func(n int)) (int64, error) {
 	arm := func() { _ = conn.SetWriteDeadline(time.Now().Add(s.cfg.StallTimeout)) }
-	var sp *splicer
-	if f, ok := src.(filer); ok {
-		sp = newSplicer(conn, f.File())
-	}
-	if sp == nil {
+	pipe, ok := src.(zfs.Filer)
+	if !ok {
 		return s.copy(conn, src, arm, moved)
+	}
+	// Unlike io.Copy, this needs no pipe in between, and moves up to a full pipe in each system call.
+	from, badPipe := pipe.File().SyscallConn()
+	to, badConn := conn.SyscallConn()
+	if err := errors.Join(badPipe, badConn); err != nil {
+		return 0, fmt.Errorf("move stream: %w", err)
 	}
 	var total int64
 	for {
-		n, err := sp.move(spliceChunk, arm)
+		n, err := zfs.Splice(to, from, math.MaxInt, arm)
 		if errors.Is(err, io.EOF) {
 			return total, nil
 		}

@@ -111,7 +111,7 @@ func TestPlainStreamThroughPipes(t *testing.T) {
 			}()
 			var moved int
 			p.Moved = func(n int) { moved += n }
-			n, err := io.Copy(pw, p)
+			n, err := io.Copy(&countingInlet{w: pw}, p)
 			fatal(t, err)
 			fatal(t, pw.Close())
 			fatal(t, p.Finish())
@@ -132,7 +132,7 @@ func TestReceiverThatEndsIsNoBrokenStream(t *testing.T) {
 	fatal(t, err)
 	defer pw.Close() //nolint:errcheck // nobody reads it
 	fatal(t, pr.Close())
-	if _, err := io.Copy(pw, p); !errors.Is(err, syscall.EPIPE) || errors.Is(err, ErrUnreachable) {
+	if _, err := io.Copy(&countingInlet{w: pw}, p); !errors.Is(err, syscall.EPIPE) || errors.Is(err, ErrUnreachable) {
 		t.Errorf("the reader of the pipe is gone: %v", err)
 	}
 }
@@ -175,7 +175,7 @@ func TestPlainRateLimitHolds(t *testing.T) {
 	pr, pw, err := os.Pipe()
 	fatal(t, err)
 	go func() { _, _ = io.Copy(io.Discard, pr) }()
-	n, err := io.Copy(pw, p)
+	n, err := io.Copy(&countingInlet{w: pw}, p)
 	fatal(t, err)
 	fatal(t, pw.Close())
 	fatal(t, p.Finish())
@@ -204,7 +204,7 @@ func TestPlainStallIsNoticed(t *testing.T) {
 	pr, pw, err := os.Pipe()
 	fatal(t, err)
 	defer pr.Close() //nolint:errcheck // a test's pipe
-	if _, err := io.Copy(pw, p); !errors.Is(err, ErrStalled) {
+	if _, err := io.Copy(&countingInlet{w: pw}, p); !errors.Is(err, ErrStalled) {
 		t.Errorf("stalled stream: %v", err)
 	}
 	p.Close()
@@ -221,7 +221,7 @@ func TestPlainCancelEndsBoth(t *testing.T) {
 	fatal(t, err)
 	ended := make(chan error, 1)
 	go func() {
-		_, err := io.Copy(pw, p)
+		_, err := io.Copy(&countingInlet{w: pw}, p)
 		ended <- err
 	}()
 	_, err = io.ReadFull(pr, make([]byte, 1<<20))
@@ -377,8 +377,14 @@ type countingInlet struct {
 }
 
 func (c *countingInlet) Write([]byte) (int, error) { return 0, errors.New("the bytes were copied") }
-func (c *countingInlet) File() *os.File            { return c.w }
-func (c *countingInlet) Gave(n int)                { c.given += n }
+
+func (c *countingInlet) Take(src zfs.Descriptor, limit int, arm func()) (int, error) {
+	to, _ := c.w.SyscallConn()
+	from, _ := src.SyscallConn()
+	n, err := zfs.Splice(to, from, limit, arm)
+	c.given += n
+	return n, err
+}
 
 // TestInletHearsWhatIsSpliced: whoever watches a receive sees by what goes in whether it
 // still takes anything.

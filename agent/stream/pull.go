@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 )
 
 // Pull is a running stream from a source. Read it to the end, then Finish.
@@ -90,8 +91,8 @@ func (p *Pull) read(b []byte) (int, error) {
 func (p *Pull) WriteTo(w io.Writer) (int64, error) {
 	begun := p.done.Load()
 	var err error
-	if s := p.splicer(w); s != nil {
-		err = p.splice(s)
+	if in, ok := w.(zfs.Inlet); ok && p.plain != nil {
+		err = p.splice(in)
 	} else {
 		buf := p.buffers.Get().(*[]byte)
 		defer p.buffers.Put(buf)
@@ -102,16 +103,9 @@ func (p *Pull) WriteTo(w io.Writer) (int64, error) {
 	return p.done.Load() - begun, err
 }
 
-func (p *Pull) splicer(w io.Writer) *splicer {
-	if p.plain == nil {
-		return nil
-	}
-	return newSplicer(w, p.plain)
-}
-
-func (p *Pull) splice(s *splicer) error {
+func (p *Pull) splice(in zfs.Inlet) error {
 	for {
-		n, err := s.move(p.maxChunk(), p.arm)
+		n, err := in.Take(p.plain, p.maxChunk(), p.arm)
 		if err = p.account(n, err); errors.Is(err, io.EOF) {
 			return nil
 		}

@@ -130,7 +130,8 @@ var (
 	kernelOnly = []string{
 		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelCopy.*", "TestKernelBackup", "TestKernelFiles", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
 		"TestClientsOfOthersKeepAShareInUse", "TestWatchdogsDriver", "TestIdlePoolsAreNotWritten", "TestEncryptedSharesOnZFS",
-		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool",
+		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool", "TestVolumesAreCompared", "TestRewrittenRawBlocksAreFound",
+		"TestUncompressedCacheLeavesCopiesReadable",
 	}
 	// measurements take figures or make test data, when a flag asks for it.
 	measurements = []string{

@@ -21,6 +21,8 @@ type Host struct {
 	calls int
 	// limits has the number of snapshots that fit into a pool, if that is limited.
 	limits map[string]int
+	// spoils is set by SpoilNextReceive.
+	spoils bool
 	// Before, if set, is called before every operation, without the mutex held. If it returns an
 	// error, the operation fails with it. After is called in the same way once the operation has taken
 	// effect.
@@ -42,6 +44,7 @@ type dataset struct {
 	mounted bool
 	origin  *snapshot
 	data    []byte
+	file    bystander
 	written int64
 	snaps   []*snapshot
 	marks   []zfs.Version
@@ -57,6 +60,7 @@ type snapshot struct {
 	txg      uint64
 	creation time.Time
 	data     []byte
+	file     bystander
 	holds    map[string]time.Time
 }
 
@@ -310,6 +314,7 @@ func (h *Host) Write(name, text string, root bool) error {
 	}
 	d.data = append(slices.Clone(d.data), lying...)
 	d.written += int64(len(text))
+	h.overwriteBystander(d)
 	return nil
 }
 

@@ -15,6 +15,8 @@ type Image struct {
 	GUID       zfs.GUID
 	Properties map[string]string
 	Content    []byte
+	// Spoiled means that a file beside Content has wrong bytes.
+	Spoiled bool
 	// Snapshots are in the order of their creation.
 	Snapshots []SnapshotImage
 }
@@ -33,7 +35,7 @@ func (h *Host) Images() []Image {
 	defer h.mu.Unlock()
 	all := make([]Image, 0, len(h.all))
 	for _, d := range h.all {
-		image := Image{d.name, d.guid, maps.Clone(d.props), d.data, make([]SnapshotImage, len(d.snaps))}
+		image := Image{d.name, d.guid, maps.Clone(d.props), d.data, d.file.Spoiled, make([]SnapshotImage, len(d.snaps))}
 		for i, s := range d.snaps {
 			image.Snapshots[i] = SnapshotImage{s.name, s.guid, s.creation, s.data}
 		}
@@ -59,6 +61,7 @@ func (h *Host) Rewrite(name, text string) error {
 	stored, err := d.crypt([]byte(text), 0)
 	if err == nil {
 		d.data, d.written = stored, d.written+changed(d.data, stored)
+		h.overwriteBystander(d)
 	}
 	return err
 }
@@ -77,7 +80,7 @@ func (h *Host) RollBack(full string) error {
 	if d.partial != nil || slices.ContainsFunc(d.snaps[kept:], func(s *snapshot) bool { return len(s.holds) > 0 || h.cloned(s) }) {
 		return fail("rollback", full, zfs.ErrBusy)
 	}
-	d.snaps, d.data, d.written = d.snaps[:kept], to.data, 0
+	d.snaps, d.data, d.file, d.written = d.snaps[:kept], to.data, to.file, 0
 	d.marks = slices.DeleteFunc(d.marks, func(m zfs.Version) bool { return m.CreateTXG > to.txg })
 	return nil
 }

@@ -14,7 +14,7 @@ var ErrDetached = errors.New("the process has died")
 func (h *Host) Detach() *Host {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	next := &Host{all: h.all, txg: h.txg, guid: h.guid, limits: maps.Clone(h.limits), Busy: map[string]bool{}}
+	next := &Host{all: h.all, txg: h.txg, guid: h.guid, limits: maps.Clone(h.limits), spoils: h.spoils, Busy: map[string]bool{}}
 	h.all, h.After = map[string]*dataset{}, nil
 	h.Before = func(int, string, string) error { return ErrDetached }
 	return next

@@ -42,7 +42,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) error {
 }
 
 func (d *dataset) add(s *snapshot) {
-	s.of, s.data, s.holds = d, d.data, map[string]time.Time{}
+	s.of, s.data, s.file, s.holds = d, d.data, d.file, map[string]time.Time{}
 	d.snaps = append(d.snaps, s)
 	d.written = 0
 }
@@ -255,7 +255,7 @@ func (h *Host) Clone(ctx context.Context, from, name string, props map[string]st
 			return err
 		}
 		d := h.newDataset(name, props)
-		d.origin, d.data = s, s.data
+		d.origin, d.data, d.file = s, s.data, s.file
 		d.inheritKey(s.of)
 		d.split = s.of.split
 		h.insert(d)

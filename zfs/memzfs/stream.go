@@ -30,6 +30,7 @@ type header struct {
 	Resume   bool
 	Fit      string // fingerprint of the key, for a raw stream
 	Split    bool   // large blocks were split
+	File     bystander
 }
 
 func (p *partial) token() string {
@@ -91,7 +92,8 @@ func (h *Host) content(req zfs.SendRequest) (header, []byte, error) {
 	if raw := s.of.secret != nil; raw != req.Flags.Raw {
 		return header{}, nil, fail("send", req.Dataset, zfs.ErrStreamFlags) // mixing them ruins the history
 	}
-	head := header{To: s.guid, Name: s.name, Creation: s.creation, Fit: s.of.keyFingerprint(), Split: s.of.split || !req.Flags.LargeBlocks && !req.Flags.Raw}
+	head := header{To: s.guid, Name: s.name, Creation: s.creation, Fit: s.of.keyFingerprint(), File: s.file}
+	head.Split = s.of.split || !req.Flags.LargeBlocks && !req.Flags.Raw
 	if req.From != "" {
 		guid, txg, ok := s.of.base(req.From)
 		if !ok || txg > s.txg {
@@ -134,6 +136,9 @@ func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader)
 	}
 	if req.Raw != (head.Fit != "") {
 		return fail("receive", req.Target, zfs.ErrStreamRefused)
+	}
+	if err := learn(req, head); err != nil {
+		return err
 	}
 	var target *dataset // it may be renamed while the stream arrives
 	err = h.do(ctx, "receive", req.Target, func() error {
@@ -198,6 +203,9 @@ func (h *Host) accept(ds, name string, head header) error {
 	case d.written > 0:
 		return fail("receive", ds, zfs.ErrModified)
 	}
+	if _, refused := d.file.after(head); refused {
+		return fail("receive", ds, zfs.ErrStreamCorrupt)
+	}
 	return nil
 }
 
@@ -228,6 +236,8 @@ func (h *Host) finishReceive(ds, name string, head header, got []byte, cut bool,
 	}
 	d.partial = nil
 	d.data = got
+	d.file, _ = d.file.after(head)
+	d.file.Spoiled, h.spoils = d.file.Spoiled || h.spoils, false
 	h.txg++
 	d.add(&snapshot{name: name, guid: head.To, txg: h.txg, creation: head.Creation})
 	return nil

@@ -47,6 +47,7 @@ func Conformance(t *testing.T, newEnv func(t *testing.T) Env) {
 		{"streams", streamTests()},
 		{"resume", resumeTests()},
 		{"trees", treeTests()},
+		{"digests", digestTests()},
 		{"encryption", encryptionTests()},
 		{"concurrency", concurrencyTests()},
 	}

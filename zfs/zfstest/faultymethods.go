@@ -3,6 +3,7 @@ package zfstest
 import (
 	"context"
 	"io"
+	"iter"
 
 	"tarn/zfs"
 )
@@ -199,4 +200,17 @@ func (f *Faulty) Compare(ctx context.Context, previous, next zfs.Version) (zfs.C
 // UnloadKey calls the wrapped Host, subject to the injected faults.
 func (f *Faulty) UnloadKey(ctx context.Context, name string) error {
 	return f.do("UnloadKey", func() error { return f.host.UnloadKey(ctx, name) })
+}
+
+// Digests calls the wrapped Host, subject to the injected faults.
+func (f *Faulty) Digests(ctx context.Context, req zfs.DigestRequest) iter.Seq2[zfs.Digest, error] {
+	if x := f.next("Digests"); x != nil {
+		return func(yield func(zfs.Digest, error) bool) { yield(zfs.Digest{}, x.err) }
+	}
+	return f.host.Digests(ctx, req)
+}
+
+// Paths calls the wrapped Host, subject to the injected faults.
+func (f *Faulty) Paths(ctx context.Context, dataset string, objects []uint64) ([]string, error) {
+	return faultyGet(f, "Paths", func() ([]string, error) { return f.host.Paths(ctx, dataset, objects) })
 }

@@ -3,6 +3,7 @@ package zfstest
 import (
 	"context"
 	"io"
+	"iter"
 
 	"tarn/zfs"
 )
@@ -95,4 +96,9 @@ type Host interface {
 	// is none.
 	AbortReceive(ctx context.Context, dataset string) error
 	DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error)
+
+	// Digests reads a whole snapshot. Its copies, in the same engine, have the same digests.
+	Digests(ctx context.Context, req zfs.DigestRequest) iter.Seq2[zfs.Digest, error]
+	// Paths names the files of a mounted filesystem that have these Digest.Object.
+	Paths(ctx context.Context, dataset string, objects []uint64) ([]string, error)
 }
