@@ -18,6 +18,7 @@ import (
 	"tarn/agent/ring"
 	"tarn/agent/stream"
 	"tarn/agent/treewatch"
+	"tarn/agent/verify"
 	"tarn/agent/workers"
 	"tarn/controlplane/identity"
 	"tarn/metrics"
@@ -60,6 +61,7 @@ type Agent struct {
 
 	feed    *stream.Feed   // listens for the new snapshots of other agents
 	streams *streams       // serves streams to other agents
+	traffic verify.Traffic // to which comparisons yield
 	turns   *offsite.Turns // paces the copies that follow in turns
 	ring    *ring.Member   // gossip membership; nil if gossip is off
 	ports   *nfsPorts      // tries the NFS ports of the hosts that could take over

@@ -151,6 +151,7 @@ func (a *Agent) newLease(former []*tarnv1.Assignment) (*rights.Holder, error) {
 
 func (a *Agent) newPools() (*hostPools, error) {
 	return newHostPools(poolsConfig{
+		traffic:   &a.traffic,
 		host:      a.cfg,
 		storage:   a.storage,
 		places:    a.places,
@@ -187,6 +188,7 @@ func (a *Agent) newSurveys() *treewatch.Trees {
 
 func (a *Agent) newStreams() (*streams, error) {
 	return newStreams(streamsConfig{
+		traffic:   &a.traffic,
 		cfg:       a.cfg,
 		peers:     a.peers,
 		client:    a.peers.client,
@@ -239,6 +241,7 @@ func (a *Agent) newFactory() (*workerFactory, error) {
 		feed:    a.feed,
 		board:   a.board,
 		turns:   a.turns,
+		traffic: &a.traffic,
 		offsite: a.offsite,
 
 		reports:    a.reports,

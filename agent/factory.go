@@ -17,6 +17,7 @@ import (
 	"tarn/agent/retention"
 	"tarn/agent/rights"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -53,6 +54,7 @@ type factoryConfig struct {
 	feed    *stream.Feed
 	board   *stream.Board
 	turns   *offsite.Turns
+	traffic *verify.Traffic
 	offsite *offsiteHost // nil unless the host is off-site
 
 	reports    *reports
@@ -230,6 +232,7 @@ func (f *workerFactory) hooks() replicate.Hooks {
 		},
 		Phase: func(phase string, took time.Duration) { c.StepPhase.WithLabelValues(phase).Observe(took.Seconds()) },
 		Bytes: func(share, replica string, n int64) {
+			f.traffic.Moved()
 			c.TransferBytes.WithLabelValues(share, replica, "receive").Add(float64(n))
 		},
 		Discarded: func(reason string, n int64) { c.ResumeDiscarded.WithLabelValues(reason).Add(float64(n)) },

@@ -16,10 +16,12 @@ import (
 	"tarn/agent/hostparts"
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
+	"tarn/agent/offsite"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	"tarn/agent/workers"
 	"tarn/internal/loop"
 	"tarn/metrics"
@@ -37,6 +39,7 @@ type hostPools struct {
 	inventories map[string]*inventory.Pool  // by pool
 	cadences    map[string]*cadence.Cadence // by pool
 	rooms       map[string]*pools.Room      // by pool
+	comparisons map[string]*verify.Gate     // by pool
 	properties  []*pools.Properties
 	board       *stream.Board // announces the newest snapshots to receivers
 	clocks      *retention.Clocks
@@ -52,6 +55,7 @@ type poolsConfig struct {
 	places   datasethome.Places
 	binds    *foreign.Binds
 	board    *stream.Board
+	traffic  *verify.Traffic
 	replicas *workers.Set
 	exports  hostparts.Exporter
 	// unexports also stops the brick of a writable share.
@@ -70,6 +74,7 @@ func newHostPools(c poolsConfig) (*hostPools, error) {
 		inventories: map[string]*inventory.Pool{},
 		cadences:    map[string]*cadence.Cadence{},
 		rooms:       map[string]*pools.Room{},
+		comparisons: map[string]*verify.Gate{},
 		board:       c.board,
 		clocks:      retention.NewClocks(),
 		workers:     c.replicas,
@@ -89,6 +94,7 @@ func newHostPools(c poolsConfig) (*hostPools, error) {
 		if err := p.add(c.host, c.storage, c.places, pool); err != nil {
 			return nil, err
 		}
+		p.comparisons[pool] = &verify.Gate{Traffic: c.traffic, Ejecting: func() bool { return offsite.PoolIsLocked(c.host.PaceDir(), pool) }}
 	}
 	p.closers = newClosers(c, p)
 	purger := &purger{c.host, c.storage, p.orphans, c.replicas.Worker}
@@ -133,6 +139,7 @@ func (p *hostPools) equip(c *replicate.Config) error {
 	c.PoolGUID = p.Prepared(c.Pool)
 	c.Clocks = p.clocks
 	c.Damage = p.damageOf
+	c.Comparisons = p.comparisons[c.Pool]
 	return nil
 }
 

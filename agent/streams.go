@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/mirror"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -32,6 +33,7 @@ type streamsConfig struct {
 	storage   *hostStorage
 	board     *stream.Board
 	tickets   *stream.Tickets
+	traffic   *verify.Traffic
 	authorize func(peerHostID, shareID, replicaID string) (stream.Grant, error)
 	listed    func(replicaID string) []zfs.Version
 	callers   func() []*tarnv1.Peer
@@ -56,6 +58,7 @@ func newStreams(c streamsConfig) (s *streams, err error) {
 		Authorize: c.authorize, Listed: unlessMarked(cfg, c.listed), Can: c.storage.streamFlags,
 		StallTimeout: cfg.Stream.StallTimeout, MaxStreams: cfg.Stream.MaxStreams,
 		Sent: func(share, replica string, n int64) {
+			c.traffic.Moved()
 			c.counters.TransferBytes.WithLabelValues(share, replica, "send").Add(float64(n))
 		},
 	})

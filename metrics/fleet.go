@@ -80,6 +80,8 @@ type ReplicaSample struct {
 	// AckedSnapshot is the Unix time at which the newest acknowledged snapshot was
 	// taken, by the active host's clock. NaN for none.
 	AckedSnapshot float64
+	// FoundEqual is the Unix time at which a comparison last found the copy equal, or 0.
+	FoundEqual float64
 }
 
 // ReplicaStates returns the values of the state label, which are Manila's replica states.
@@ -206,6 +208,7 @@ func (r ReplicaSample) emit(of scrape) {
 	of.gauge("tarn_replica_lag_bytes", "Bytes written on the active replica that the replica lacks.", r.LagBytes)
 	of.gauge("tarn_replica_lag_snapshots", "Snapshots that the replica lacks.", r.LagSnapshots)
 	of.gauge("tarn_replica_acked_snapshot_timestamp_seconds", "When the newest acknowledged snapshot was taken, by the active host's clock.", r.AckedSnapshot)
+	of.gauge("tarn_replica_verified_timestamp_seconds", "When a comparison last found the copy equal to its source; absent if none has.", valueOrNaN(r.FoundEqual > 0, r.FoundEqual))
 }
 
 func (h HostSample) emit(of scrape) {

@@ -89,7 +89,7 @@ func sampleFleet() Fleet {
 			{Share: "lost", Name: "b", Project: "p", PrimaryHost: "h2", Policy: "dr", Epoch: 1, LossBound: 12, Losses: 1, FailoverBlocked: true, Unknown: 1},
 		},
 		Replicas: []ReplicaSample{
-			{Share: "s", Replica: "r", Host: "h2", State: "in_sync", Lag: 2.5, LagBytes: 10, LagSnapshots: 1, RPO: 60, AckedSnapshot: 1e9},
+			{Share: "s", Replica: "r", Host: "h2", State: "in_sync", Lag: 2.5, LagBytes: 10, LagSnapshots: 1, RPO: 60, AckedSnapshot: 1e9, FoundEqual: 1e9},
 			{Share: "s", Replica: "new", Host: "h3", State: "out_of_sync", Reason: "first_transfer", Behind: 3,
 				Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN()},
 		},

@@ -16,7 +16,8 @@ import (
 func (s *state) addressee(args proto.Message) (share *tarnv1.Share, replica *tarnv1.Replica) {
 	var shareID string
 	switch c := args.(type) {
-	case *raftv1.PromoteReplica, *raftv1.DeleteReplica, *raftv1.UnmanageReplica, *raftv1.ResyncReplica, *raftv1.SetReplicaKeep, *raftv1.SetReplicaOffsite:
+	case *raftv1.PromoteReplica, *raftv1.DeleteReplica, *raftv1.UnmanageReplica, *raftv1.ResyncReplica, *raftv1.VerifyReplica, *raftv1.SetReplicaKeep,
+		*raftv1.SetReplicaOffsite:
 		replica, _ = s.Replica(c.(interface{ GetId() string }).GetId())
 		shareID = replica.GetShareId()
 	case *raftv1.DeleteShare, *raftv1.SoftDeleteShare, *raftv1.UnmanageShare, *raftv1.SetShareSpecs, *raftv1.ResizeShare, *raftv1.RevertShare,
@@ -176,6 +177,10 @@ func (tx *txn) spreadToReplica(r *tarnv1.Replica, args proto.Message) (err *Erro
 	case *raftv1.UnmanageReplica:
 		if !IsGoing(r) {
 			_, err = tx.unmanageReplica(&raftv1.UnmanageReplica{Id: r.GetId()})
+		}
+	case *raftv1.VerifyReplica:
+		if tx.s.CheckVerifiable(r) == nil {
+			_, err = tx.verifyReplica(&raftv1.VerifyReplica{Id: r.GetId()})
 		}
 	case *raftv1.ResyncReplica:
 		if !IsGoing(r) {

@@ -30,10 +30,11 @@ var (
 	it  = reach{}
 	all = reach{members: true}
 
-	noHistory  = notWritable("history", "`tarn snapshot create` keeps a state")
-	noManage   = notWritable("manage", "`tarn share create` makes a share to copy the files into")
-	noUnmanage = notWritable("unmanage", "copy its files out before `tarn share delete`")
-	noRevert   = notWritable("revert", "`tarn share create --snapshot` makes a new share from a snapshot")
+	noHistory    = notWritable("history", "`tarn snapshot create` keeps a state")
+	noManage     = notWritable("manage", "`tarn share create` makes a share to copy the files into")
+	noUnmanage   = notWritable("unmanage", "copy its files out before `tarn share delete`")
+	noComparison = notWritable("a comparison", "its replicas heal each other, and `tarn replica list` shows what waits for that")
+	noRevert     = notWritable("revert", "`tarn share create --snapshot` makes a new share from a snapshot")
 
 	byZFS        = reach{refusal: "belongs to a group, whose datasets and quotas are managed with zfs; `tarn share unmanage GROUP` ends the group"}
 	noCommonPast = reach{refusal: "is a group, whose members have no common past; run `tarn snapshot create MEMBER` for one member"}
@@ -102,6 +103,8 @@ var methods = map[Method]kinds{
 	"CheckRecovery":              {it, all, it, it, it},
 	"RecoverShares":              {it, all, it, it, it},
 	"MendReplica":                {it, all, it, it, it},
+	"VerifyReplica":              {it, all, it, noComparison, it},
+	"GetVerification":            {it, all, it, noComparison, it},
 	"ResyncReplica":              {it, all, it, it, it},
 	"ResetReplicaStatus":         {it, it, it, it, it},
 	"ResetReplicaState":          {it, it, it, it, it},

@@ -134,6 +134,9 @@ func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	if t.GetSyncedAt() != nil && MayBeAway(next) {
 		next.Offsite.SyncedAt = t.GetSyncedAt()
 	}
+	if t.GetComparison() != nil {
+		storeComparison(next, t.GetComparison())
+	}
 	if t.Unencrypted != nil {
 		next.Unencrypted = t.GetUnencrypted()
 	}

@@ -86,6 +86,7 @@ var verbs = map[string]verb{
 	"pin_snapshots":           noResult(Version12, (*txn).pinSnapshots),
 	"queue_promotions":        noResult(Version12, (*txn).queuePromotions),
 	"resync_replica":          withResult(baseVersion, (*txn).resyncReplica),
+	"verify_replica":          withResult(Version15, (*txn).verifyReplica),
 	"reset_replica_status":    withResult(baseVersion, (*txn).resetReplicaStatus),
 	"reset_replica_state":     withResult(baseVersion, (*txn).resetReplicaState),
 

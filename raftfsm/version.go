@@ -1,6 +1,11 @@
 package raftfsm
 
-import raftv1 "tarn/proto/tarn/raft/v1"
+import (
+	"cmp"
+
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+)
 
 // Commands have versions. The cluster's version (View.CommandVersion) is the highest that all its
 // members can apply; SetCommandVersion raises it, and it never falls. A command that needs a higher
@@ -52,6 +57,7 @@ const (
 	// It adds the rule keep:PREFIX. Members and their replicas keep retention policies of their own.
 	Version14 = 14
 	// Version15 is not released yet. It is the version of every new verb, and of every change to Apply.
+	// It adds comparisons of copies, and tarn:verify.
 	Version15 = 15
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version15
@@ -69,8 +75,18 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		return CommandVersion
 	case cmd.GetSetCommandVersion() != nil:
 		return cmd.GetSetCommandVersion().GetVersion()
+	case specsOf(cmd)[extraspec.VerifyKey] != "": // an older leader would refuse each change of such a share
+		return Version15
 	}
 	return max(v.since, OldestVersion)
+}
+
+// specsOf returns the extra specs that a command stores.
+func specsOf(cmd *raftv1.Command) map[string]string {
+	if t := cmd.GetPutShareType().GetShareType(); t != nil {
+		return t.GetExtraSpecs()
+	}
+	return cmp.Or(cmd.GetCreateShare().GetShare(), cmd.GetSetShareSpecs().GetPromise()).GetExtraSpecs()
 }
 
 // wording selects the text of a refusal: before in a cluster below Version7, otherwise now. See

@@ -1,6 +1,7 @@
 package hostparts
 
 import (
+	"context"
 	"io"
 	"path/filepath"
 
@@ -26,6 +27,8 @@ type Storage interface {
 	pools.Inventory
 	pools.Surveyor
 	io.Closer
+	// Paths names the files that have these zfs.Digest.Object.
+	Paths(ctx context.Context, dataset string, objects []uint64) ([]string, error)
 }
 
 // OpenZFS creates the ZFS engine without accessing ZFS, so that the agent can start even if ZFS or a

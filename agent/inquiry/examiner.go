@@ -104,6 +104,10 @@ func (e *Examiner) Answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a := &tarnv1.InquiryAnswer_OfferPlan{}
 		a.OfferPlan, err = e.planOffers(ctx, q.OfferPlan)
 		out.Answer = a
+	case *tarnv1.Inquiry_Paths:
+		a := &tarnv1.InquiryAnswer_Paths{}
+		a.Paths, err = e.findPaths(ctx, q.Paths)
+		out.Answer = a
 	case *tarnv1.Inquiry_Base:
 		a := &tarnv1.InquiryAnswer_Base{}
 		a.Base, err = e.foreseeBase(ctx, q.Base)

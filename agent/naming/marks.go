@@ -24,6 +24,9 @@ const (
 	// MarkFlags holds the flags of the streams that the replica received. They are kept for the
 	// replica's lifetime, because streams with other flags would not match its blocks.
 	MarkFlags = "tarn:flags"
+	// MarkBlocks holds the text of verify.Notes, and MarkCompared a copy's tarn.v1.Comparison as JSON.
+	MarkBlocks   = "tarn:blocks"
+	MarkCompared = "tarn:compared"
 	// MarkSince is when a divergent copy was put aside, RFC 3339.
 	MarkSince = "tarn:since"
 	// MarkRoot is the revision of the root directory's owner and mode that was last applied. It keeps

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -183,6 +184,16 @@ func lockFile(dir, pool string, how int) (*os.File, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
+}
+
+// PoolIsLocked reports whether LockPool has succeeded for a pool.
+func PoolIsLocked(dir, pool string) bool {
+	f, err := os.Open(filepath.Join(dir, pool+".lock"))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
 // LockPool waits until no replica of a pool is catching up, and keeps all from starting until the file is closed.

@@ -205,7 +205,7 @@ func (w *Worker) withSuccessorProps(ctx context.Context, former zfs.Dataset, clo
 	// for giving it back.
 	for _, mark := range []string{
 		naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas,
-		naming.MarkStays, naming.MarkTaken,
+		naming.MarkStays, naming.MarkTaken, naming.MarkBlocks, naming.MarkCompared,
 	} {
 		if value := former.Local(mark); value != "" {
 			props[mark] = value

@@ -23,6 +23,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/keys"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	"tarn/controlplane/identity"
 	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -70,6 +71,7 @@ type testHost struct {
 	tls     *identity.Material
 	keys    Keys
 	damage  func(string) error
+	gate    *verify.Gate
 	// programs are the share's targets and the containers beside them; optional.
 	programs *testPrograms
 	// place and path are those of a replica in place.
@@ -117,6 +119,7 @@ func (c *cluster) newHost(ca *identity.CA, on maker, i int) *testHost {
 		lease: &testLease{changed: make(chan struct{})}, exports: &testExports{all: map[string]bool{}}, cut: &cutter{}, steps: map[string]int{},
 	}
 	h.mem, _ = h.fs.(*memzfs.Host)
+	h.gate = &verify.Gate{}
 	h.pool = poolOf(h.fs)
 	var err error
 	if h.keys, err = keys.Open(filepath.Join(c.t.TempDir(), "keys")); err != nil {
@@ -154,7 +157,7 @@ func (h *testHost) start() {
 	lacks := lacksOf(h.fs)
 	_, lacks.MountProperties = h.fs.(*dirStorage)
 	cfg := Config{
-		Inventory: seen,
+		Inventory: seen, Comparisons: h.gate,
 		ReplicaID: h.replica, ShareID: h.c.share, Pool: h.pool, Base: testBase, Engine: h.fs, Lacks: lacks, Can: flagsOf(h.fs),
 		Place: h.place, Places: h.places, Source: h.client, Feed: feed, Board: h.board, Cadence: cadence, Exports: h.exports, Lease: h.lease, Keys: h.keys, Damage: h.damage,
 		Publish: func(*tarnv1.ReplicaReport) { h.c.poke() }, Logger: log, KeepRecent: 4, AwayBudget: h.away, Settle: h.settle,

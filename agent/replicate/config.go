@@ -12,6 +12,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -22,6 +23,8 @@ type Source interface {
 	Pull(ctx context.Context, req stream.Request) (*stream.Pull, error)
 	// Properties asks for the ZFS properties of the share.
 	Properties(ctx context.Context, req stream.Request) (stream.Properties, error)
+	// Digests asks for the source's part of a comparison.
+	Digests(ctx context.Context, req stream.Request, urgent bool) (*stream.Digests, error)
 }
 
 // HeadFeed announces the new snapshots of sources.
@@ -81,6 +84,8 @@ type Config struct {
 	Keys Keys
 	// Damage returns an error if the pool has found unreadable data in a dataset; optional.
 	Damage func(dataset string) error
+	// Comparisons is the gate of the pool. Without it the replica takes part in no comparison.
+	Comparisons *verify.Gate
 	// Crowded reports that the pool's last space is needed for its active replicas; optional.
 	Crowded func() bool
 	// AwaitParents returns how long a replica in place has to wait before it claims its name. It may be nil.

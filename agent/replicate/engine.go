@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -85,6 +86,7 @@ type Engine interface {
 	Bookmarks
 	Receiver
 	KeyLoader
+	stream.Digester
 }
 
 // Exporter makes a mountpoint reachable for clients.

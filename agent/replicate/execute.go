@@ -50,6 +50,9 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.change(ctx, a)
 	}
 	w.stale = true
+	if role := w.s.a.GetRole(); a.kind == doPutAside || role == tarnv1.Role_ROLE_DELETING || role == tarnv1.Role_ROLE_RELEASING {
+		w.cfg.Comparisons.End(w.cfg.ReplicaID, readerPatience)
+	}
 	if slices.Contains([]kind{doSealHead, doDropEmptyFork, doPutAside, doClearTail, doRetire, doDropSnapshots, doDestroy}, a.kind) {
 		if err := w.home().Verify(ctx); err != nil {
 			return err
@@ -235,9 +238,12 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 	if !slices.Equal(received, f.received) {
 		props[naming.MarkReceived] = received.String()
 	}
+	proof := w.proofAs(m)
+	proof.addTo(props, *f.ds)
 	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), props); err != nil {
 		return err
 	}
+	w.s.adopt(proof)
 	f.marks, f.received, f.ds.ReadOnly = m, received, a.readOnly || f.ds.ReadOnly && !a.writable
 	if m.Role == inventory.RoleFenced {
 		w.s.fencedAt = w.s.head().GUID

@@ -26,7 +26,7 @@ func TestEveryClassHasACode(t *testing.T) {
 		"ErrReadOnly": zfs.ErrReadOnly, "ErrKey": zfs.ErrKey, "ErrHung": zfs.ErrHung, "ErrStalled": zfs.ErrStalled, "ErrToolMissing": zfs.ErrToolMissing,
 		"ErrUnclassified": zfs.ErrUnclassified,
 	}
-	own := "ErrInvalid ErrExists ErrHeld ErrHasClones ErrHasSnapshots ErrNotLatest ErrResumable ErrNotResumable ErrTokenInvalid ErrBaseMissing ErrNotMounted"
+	own := "ErrInvalid ErrExists ErrHeld ErrHasClones ErrHasSnapshots ErrNotLatest ErrResumable ErrNotResumable ErrTokenInvalid ErrBaseMissing ErrNotMounted ErrUnreadable"
 	for _, name := range declaredClasses(t) {
 		err, coded := classes[name]
 		switch {

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 
 	"tarn/agent/inventory"
@@ -14,6 +15,9 @@ func (w *Worker) noteDamage() {
 		if found := w.cfg.Damage(w.l.dataset()); !errors.Is(found, w.s.asideDamage) {
 			w.s.damage = found
 		}
+	}
+	if w.s.f.ds != nil && w.s.f.ds.GUID == w.s.proof.of && w.s.f.received.Lasting() {
+		w.s.damage = cmp.Or(w.s.damage, w.s.proof.damage)
 	}
 	f := w.failures[doPull]
 	w.s.sourceAway = w.s.damage == nil && f != nil && (errors.Is(f.err, stream.ErrUnreachable) || errors.Is(f.err, stream.ErrStalled) || errors.Is(f.err, zfs.ErrStreamTruncated))

@@ -15,13 +15,14 @@ func (s *state) inRecovery() bool { return lacksSource(s.a) }
 
 func lacksSource(a *tarnv1.Assignment) bool { return a.GetOffsite() != nil && a.GetSource() == nil }
 
-// unnoted returns the marks that a replica has yet to set: its stays, and for a secondary the newest moment of its group
+// unnoted returns the marks that a replica has yet to set: its stays, and for a secondary its proof, the newest moment of its group
 // and, during a recovery, up to where its states have to stay.
 func (s *state) unnoted() map[string]string {
 	marks := s.withStays(map[string]string{}, *s.f.ds)
 	if !s.following() {
 		return marks
 	}
+	s.proof.addTo(marks, *s.f.ds)
 	if s.moment != "" && s.moment != s.f.ds.Local(naming.MarkMoment) {
 		marks[naming.MarkMoment] = s.moment
 	}

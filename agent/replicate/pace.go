@@ -61,7 +61,7 @@ func (w *Worker) next() action {
 	}
 	hurries := w.s.followsInstants() && w.s.isTarget() // clients wait
 	if (act.kind == doPull || act.kind == doPullStaging) && !hurries {
-		if w.s.rest, w.s.until = pace.Take(w.s.a, w.resync.open() || w.s.f.ds == nil); w.s.rest > 0 {
+		if w.s.rest, w.s.until = pace.Take(w.s.a, w.resync.open() || w.s.f.ds == nil || w.comparisonAwaitsPull()); w.s.rest > 0 {
 			act = step(&w.s)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	"tarn/zfs"
 )
 
@@ -54,6 +55,9 @@ type pullJob struct {
 	// askProperties makes the pull request the share's properties first. setProperties makes the
 	// receive of a full stream set them.
 	askProperties, setProperties bool
+	// notes are the target's. first is as in verify.Notes.Hearing, and moved is state.hasMoved.
+	notes                 verify.Notes
+	staging, first, moved bool
 }
 
 func (w *Worker) job(a action, target string) pullJob {
@@ -62,7 +66,9 @@ func (w *Worker) job(a action, target string) pullJob {
 	job.req.Flags, job.req.Unfit.GUID = cmp.Or(w.s.lighter, job.req.Flags), w.unfit
 	if a.kind == doPullStaging {
 		job.askProperties, job.setProperties = true, !w.s.bareStream
+		job.notes, job.staging, job.first = w.s.staged, true, true
 	} else {
+		job.notes, job.first, job.moved = w.s.proof.notes, w.s.neverFollowed, w.s.hasMoved()
 		job.known, job.askProperties = w.s.f.versions, p.ask || p.source != job.req.Source.GetReplicaId()
 	}
 	p.ask = false
@@ -110,7 +116,8 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	}
 	w.phase("plan", r.begun)
 	r.step = p.Step
-	if p.Step.UpToDate() {
+	if r.err = w.hear(ctx, job, p.Step, &receive); r.err != nil || p.Step.UpToDate() {
+		p.Close()
 		return r
 	}
 	// Fetch the properties first, because the promotion may complete as soon as the final snapshot

@@ -25,6 +25,9 @@ func (w *Worker) handlePull(r pullResult) {
 		return
 	}
 	w.noteArrival(r)
+	if !r.step.UpToDate() && errors.Is(w.comparer.retry.err, stream.ErrNoCommon) {
+		w.comparer.retry = failure{}
+	}
 	delete(w.failures, doPull)
 	delete(w.failures, doPullStaging)
 	w.s.confirmed, w.s.flags, w.s.otherFlags, w.s.lighter = true, r.step.Flags, "", ""

@@ -25,6 +25,7 @@ func (w *Worker) report() {
 	w.mu.Lock()
 	w.view.listable, w.view.head, w.view.flags = w.listable(), zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
 	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
+	w.view.comparing, w.view.blocks = w.comparer.running, w.blocksToTell()
 	w.noteLagHead()
 	w.view.mayLeaveSite, w.view.closed = w.s.source.mayLeaveSite, w.s.closed()
 	w.view.earlier, w.view.taken, w.view.quota = w.s.f.earlier, w.s.f.taken, w.s.f.ds != nil && w.s.f.ds.Quota > 0
@@ -55,6 +56,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {
 		w.describe(r)
 		w.describeKey(r)
+		w.describeProof(r)
 	}
 	if w.s.revertErr != nil {
 		r.RefusedRevertEpoch = a.GetEpoch()
@@ -260,6 +262,9 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	}
 	if !w.s.baselessSince.IsZero() {
 		return w.baselessReport()
+	}
+	if doubt := w.doubtReport(); doubt != nil {
+		return doubt
 	}
 	if len(w.s.differing()) > 0 {
 		return w.propertiesReport()

@@ -34,6 +34,8 @@ func (w *Worker) Run(ctx context.Context) error {
 		case <-lease:
 		case r := <-w.pullDone():
 			w.handlePull(r)
+		case r := <-w.comparisonDone():
+			w.handleComparison(r)
 		case job := <-w.jobs:
 			job(ctx)
 		case <-timer.C:
@@ -43,6 +45,8 @@ func (w *Worker) Run(ctx context.Context) error {
 
 // leave stops the running pull and unregisters the worker from the feed, the cadence and the board.
 func (w *Worker) leave() {
+	defer w.readers.Wait()
+	w.stopComparison()
 	w.stopPull()
 	w.leaveTurns()
 	w.cfg.Team.enter(w, outside)
@@ -75,6 +79,7 @@ func (w *Worker) round(ctx context.Context) {
 		w.watchKey()
 		w.takeListing()
 		w.noteDamage()
+		w.dropOutdatedComparison()
 		w.s.noteWritableMount()
 		w.s.starting = w.cfg.Team.starts(w)
 		w.s.crowdsOut = w.s.following() && w.cfg.Team.clears()
@@ -92,6 +97,7 @@ func (w *Worker) round(ctx context.Context) {
 			w.lookForUsers(ctx)
 			w.lookForObstacles(ctx)
 			w.dropOldFailures(begun)
+			w.startComparison(ctx)
 			w.tellTeam()
 			w.report()
 			// Retention runs after the report, so that it does not delay news of a received snapshot.
@@ -163,6 +169,7 @@ func (s *state) mayCome(old *tarnv1.Assignment) bool {
 // beginEpisode starts a new episode. It stops the previous episode's pull and subscription, and resets its
 // state.
 func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
+	w.stopComparison()
 	w.stopPull()
 	w.unfollow()
 	w.s.episode = episode{wantPull: true, begun: time.Now(), touched: true, turn: time.Now().Add(w.s.turnPatience(old, w.cfg.Team.size()))}
@@ -205,6 +212,7 @@ func (w *Worker) refresh(ctx context.Context) error {
 	w.noticeLostHead(f)
 	w.s.foundMount = w.s.foundMount || !w.s.mounted()
 	w.s.f, w.stale, w.s.touched, w.key.seen, w.s.changedAt = f, false, false, time.Now(), time.Now()
+	w.s.readProof()
 	if comparing {
 		// A resync also checks for local writes after the head, which otherwise only a failed receive
 		// reveals.
@@ -285,6 +293,9 @@ func (w *Worker) act(ctx context.Context, a action) {
 	w.s.changedAt = time.Now()
 	if ctx.Err() == nil {
 		w.reportFence(a.kind, err)
+	}
+	if errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrHeld) {
+		w.cfg.Comparisons.End(w.cfg.ReplicaID, 0)
 	}
 	if err != nil {
 		// If all members of a large tree read their facts again, that would delay the one for which they wait.
@@ -390,6 +401,9 @@ func (w *Worker) sleepTime(now time.Time) time.Duration {
 	}
 	if w.resync.open() || w.s.starting {
 		wait = min(wait, lookAgain)
+	}
+	if left := w.comparer.retry.until.Sub(now); left > 0 {
+		wait = min(wait, left)
 	}
 	if w.use.found != nil || w.s.target.lingers {
 		wait = min(wait, useEvery)

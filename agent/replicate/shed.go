@@ -49,7 +49,12 @@ func (w *Worker) shed(ctx context.Context, rank retention.Rank, quota string) in
 		return 0
 	}
 	short := retention.Shortage{Rank: rank, Reported: w.reported()}
+	w.shedding.Store(true)
 	gone, err := w.pruner.Sheddable(ctx, w.s.a, w.s.f.versions, short)
+	w.shedding.Store(false)
+	if _, compared := zfs.History(gone).Find(w.cfg.Comparisons.Reads(w.cfg.ReplicaID)); compared {
+		w.cfg.Comparisons.End(w.cfg.ReplicaID, readerPatience)
+	}
 	if err == nil && len(gone) > 0 {
 		if gone, err = nil, w.settle(ctx); err == nil {
 			gone, err = w.pruner.Shed(ctx, w.s.a, w.s.f.versions, short)

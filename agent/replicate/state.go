@@ -6,6 +6,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/verify"
 	"tarn/internal/asof"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -62,8 +63,11 @@ type state struct {
 	unlisted bool
 	// below is the name of a child dataset that the inventory has found, or "".
 	below string
-	// damage describes data of the dataset that the pool cannot read, or is nil.
+	// damage describes data of the dataset that the pool cannot read, or that differ from the source's. It may be nil.
 	damage error
+	proof  proof
+	// staged are the notes of the staging dataset, if this process has seen it begin.
+	staged verify.Notes
 	// hasKeyDir means that this host has a key directory, so it can create encrypted shares.
 	hasKeyDir bool
 	// keyErr is the reason why a locked dataset's key cannot be loaded, or nil if loading can be

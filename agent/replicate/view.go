@@ -7,6 +7,7 @@ import (
 
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	"tarn/agent/verify"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -23,6 +24,8 @@ type view struct {
 	behind       int
 	follow       *stream.Following
 	pull         *stream.Pull
+	comparing    *comparing
+	blocks       verify.Source
 	received     retention.Periods
 	earlier      uint64 // see naming.MarkEarlier
 	taken        uint64 // see naming.MarkTaken

@@ -41,6 +41,8 @@ type Worker struct {
 	waitsForTurn atomic.Bool
 	// unbound means that the replica's systemd target is known to have stopped.
 	unbound atomic.Bool
+	// shedding lets retention give up the snapshot that is being compared.
+	shedding atomic.Bool
 
 	mu        sync.Mutex
 	assigned  *tarnv1.Assignment
@@ -58,6 +60,8 @@ type Worker struct {
 	refusal  *failure
 	code     tarnv1.ReplicaErrorCode
 	pull     *running
+	comparer comparer
+	readers  sync.WaitGroup // the goroutines of comparisons, also of those that were stopped
 	feed     subscription
 	resync   resync
 	errorsOf map[string]string // by ID, errors of adopting or removing users' snapshots
@@ -218,6 +222,12 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	if w.view.report == nil && w.cfg.PoolEncrypts && !g.Raw {
 		return stream.Grant{}, fmt.Errorf("replica %s has not looked at its key yet: %w", w.cfg.ReplicaID, stream.ErrDenied)
 	}
+	if g.Blocks = new(w.view.blocks); w.assigned.GetRole() == tarnv1.Role_ROLE_ACTIVE {
+		g.Comparisons = w.cfg.Comparisons
+	}
+	if w.view.report == nil {
+		g.Refusal = fmt.Errorf("replica %s has not read its marks yet: %w", w.cfg.ReplicaID, stream.ErrNothing)
+	}
 	if w.view.report.GetStreamsStopped() {
 		g.Refusal = fmt.Errorf("%w: its dataset has got an encryption key of its own", zfs.ErrStreamRefused)
 	}
@@ -248,7 +258,7 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 		return nil
 	}
 	r := proto.CloneOf(v.report)
-	r.LostHead = v.clock.lostHead
+	r.LostHead, r.Comparing = v.clock.lostHead, v.comparisonProgress()
 	if v.pull != nil {
 		r.Transfer = v.pull.Progress()
 	}

@@ -75,7 +75,7 @@ func classes() []class {
 		{"base_missing", zfs.ErrBaseMissing}, {"pool", zfs.ErrPoolUnavailable}, {"permission", zfs.ErrPermission},
 		{"unsupported", zfs.ErrUnsupported}, {"read_only", zfs.ErrReadOnly}, {"not_mounted", zfs.ErrNotMounted},
 		{"stream_flags", zfs.ErrStreamFlags}, {"stream_refused", zfs.ErrStreamRefused}, {"key", zfs.ErrKey},
-		{"hung", zfs.ErrHung}, {"tool_missing", zfs.ErrToolMissing},
+		{"hung", zfs.ErrHung}, {"tool_missing", zfs.ErrToolMissing}, {"unreadable", zfs.ErrUnreadable},
 		{"unknown", ErrUnknown},
 	}
 }

@@ -48,6 +48,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set(headerBlocks, string(encode(g.Blocks)))
 	p.step.Age = s.cfg.Board.age(req.Source, p.step.To, time.Now())
 	if p.step.UpToDate() {
 		w.Header().Set(headerStep, string(encode(p.step)))

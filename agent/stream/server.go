@@ -5,12 +5,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
 
+	"tarn/agent/verify"
 	"tarn/zfs"
 )
 
@@ -35,11 +37,17 @@ type Sender interface {
 	Send(ctx context.Context, req zfs.SendRequest) (zfs.Stream, error)
 }
 
+// Digester reads snapshots for comparisons.
+type Digester interface {
+	Digests(ctx context.Context, req zfs.DigestRequest) iter.Seq2[zfs.Digest, error]
+}
+
 // Engine is the storage interface that the server needs.
 type Engine interface {
 	Planner
 	Holder
 	Sender
+	Digester
 }
 
 // Grant is a peer's permission to pull from one source replica.
@@ -78,6 +86,9 @@ type Grant struct {
 	// Verify fails if Dataset is no longer the replica's, because a user has given its name to another.
 	// Optional.
 	Verify func(ctx context.Context) error
+	// Blocks goes to the receiver with each step, and Comparisons admits its requests for digests. Both are optional.
+	Blocks      *verify.Source
+	Comparisons *verify.Gate
 }
 
 // Config configures a Server. Engine, Board, Authorize, PeerID and Logger are required.
@@ -114,7 +125,7 @@ const DefaultStall = 10 * time.Minute
 
 const defaultStreams = 64
 
-// Server answers other agents. It is an http.Handler for /v1/heads, /v1/pull,
+// Server answers other agents. It is an http.Handler for /v1/heads, /v1/pull, /v1/digests,
 // /v1/properties and /v1/instance, safe for concurrent use.
 type Server struct {
 	cfg     Config
@@ -150,6 +161,7 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	s.mux.HandleFunc("POST "+pathHeads, s.heads)
 	s.mux.HandleFunc("POST "+pathPull, s.pull)
+	s.mux.HandleFunc("POST "+pathDigests, s.digests)
 	s.mux.HandleFunc("POST "+pathProperties, s.properties)
 	s.mux.HandleFunc("GET "+pathInstance, s.tellInstance)
 	return s, nil

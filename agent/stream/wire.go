@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"tarn/agent/verify"
 	"tarn/zfs"
 )
 
@@ -35,6 +36,8 @@ const (
 	headerUnfit = "Tarn-Unfit"
 	// headerUntil carries Request.Until.
 	headerUntil = "Tarn-Until"
+	// headerBlocks carries Grant.Blocks beside a step.
+	headerBlocks = "Tarn-Blocks"
 	// headerLastWrite carries a LastWrite in a response that reports forked histories.
 	headerLastWrite = "Tarn-Last-Write"
 )
@@ -72,6 +75,8 @@ type Step struct {
 	Flags string `json:"flags,omitempty"`
 	// Skipped is set only in answer to an Unfit.
 	Skipped *Skipped `json:"skipped,omitempty"`
+	// Blocks is Grant.Blocks.
+	Blocks *verify.Source `json:"-"`
 }
 
 // UpToDate reports that there is nothing to send.
@@ -93,6 +98,8 @@ type pullBody struct {
 	// the receiver supports.
 	Flags string `json:"flags,omitempty"`
 	Can   string `json:"can,omitempty"`
+	// Urgent is set only in a request for digests.
+	Urgent bool `json:"urgent,omitempty"`
 
 	unfit Unfit    // from headerUnfit
 	until zfs.GUID // from headerUntil

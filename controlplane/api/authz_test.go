@@ -59,7 +59,8 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"agent", "offsite"}
 	case name == "ReadBackup":
 		return []string{"operator", "offsite"}
-	case name == "SetReplicaOffsite", name == "RecoverReplica", name == "RecoverShares", name == "CheckRecovery", name == "MendReplica":
+	case name == "SetReplicaOffsite", name == "RecoverReplica", name == "RecoverShares", name == "CheckRecovery", name == "MendReplica",
+		name == "VerifyReplica", name == "GetVerification":
 		return []string{"operator"}
 	case name == "GetStatus":
 		return append(people, "agent", "control")

@@ -35,6 +35,9 @@ func (c *core) addWorstMember(v *raftfsm.View, group *tarnv1.Share, r, out *tarn
 		if out.Observed.Transfer == nil {
 			out.Observed.Transfer = own.GetTransfer()
 		}
+		if p := own.GetComparing(); p != nil && p.GetWaitsFor() == "" {
+			out.Observed.Comparing = p
+		}
 		if own.GetLag().AsDuration() > out.GetObserved().GetLag().AsDuration() {
 			out.Observed.Lag, slowest = own.GetLag(), m
 		}

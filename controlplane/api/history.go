@@ -220,7 +220,7 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 				h.FormerKeeps = append(h.FormerKeeps, former)
 			}
 		}
-		h.MemberPolicies = memberPolicies(v, share, r)
+		h.MemberPolicies, h.Comparison = memberPolicies(v, share, r), shownComparison(v, who, r)
 		if c.checkLeading() == nil {
 			h.Extent, h.KeyMissing = c.extent(v, share, r), c.lacksKey(v, share, r)
 		}

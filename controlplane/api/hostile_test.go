@@ -107,6 +107,7 @@ func TestEveryIDIsProbed(t *testing.T) {
 		"GetShareType", "ListShares", "ListReplicas", "ListSnapshots", "ListSnapshotInstances", "ListMessages", "ListEvents", "GetQuota", "UpdateQuota", "ResetQuota", "UnmanageShare", "UnmanageReplica", "UnmanageSnapshot",
 		"ManageShare", "ManageSharePreview", "ManageReplicaPreview", "ManageSnapshot", "ListReplicaExportLocations", "GetDivergentCopy", "PurgeDivergentCopy",
 		"ListUnknownReplicas", "AdoptUnknownReplica", "DismissUnknownReplica", "PurgeUnknownReplica", "SetReplicaOffsite", "RecoverReplica", "RecoverShares", "CheckRecovery", "MendReplica",
+		"VerifyReplica", "GetVerification",
 	} {
 		probed[m] = true
 	}

@@ -58,7 +58,7 @@ func (s *replicas) planMend(v *raftfsm.View, r *tarnv1.Replica) (*tarnv1.MendRep
 	return plan, order, nil
 }
 
-// damagedParts returns those of a copy and of its members' copies that ZFS names as damaged, or that refuse all
+// damagedParts returns those of a copy and of its members' copies that are damaged, or that refuse all
 // increments. It returns all if ZFS has found damage, and names no dataset.
 func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.Replica, error) {
 	share, _ := v.Share(r.GetShareId())
@@ -81,7 +81,7 @@ func (s *replicas) damagedParts(v *raftfsm.View, r *tarnv1.Replica) ([]*tarnv1.R
 	case v.Suspect(r):
 		return all, nil
 	}
-	return nil, gate.Refused(cause.Conflict, "", "the copy has no known damage; `zpool scrub` on its host looks for that")
+	return nil, gate.Refused(cause.Conflict, "", "the copy has no known damage; `tarn replica verify %s` looks for that", r.GetId())
 }
 
 // datasetToMend returns the GUID of a copy's dataset. It refuses unless the active replica can replace that.

@@ -56,7 +56,8 @@ func TestNoPolicyGivesMachinesMore(t *testing.T) {
 				service := string(m.Parent().Name())
 				shared := !slices.Contains([]string{"OperatorService", "HostService", "AgentService", "NotificationService"}, service) &&
 					!strings.Contains(string(m.Name()), "anage") && !(service == "ShareTypeService" && !strings.HasPrefix(string(m.Name()), "Get") && !strings.HasPrefix(string(m.Name()), "List"))
-				may = may || shared && !wiring(m) && m.Name() != "UpdateQuota" && m.Name() != "ResetQuota" && m.Name() != "ReplicateDataset" && m.Name() != "SetReplicaOffsite" && m.Name() != "RecoverReplica" && m.Name() != "RecoverShares" && m.Name() != "CheckRecovery" && m.Name() != "MendReplica" && !strings.Contains(string(m.Name()), "UnknownReplica")
+				may = may || shared && !wiring(m) && m.Name() != "UpdateQuota" && m.Name() != "ResetQuota" && m.Name() != "ReplicateDataset" && m.Name() != "SetReplicaOffsite" && m.Name() != "RecoverReplica" && m.Name() != "RecoverShares" && m.Name() != "CheckRecovery" && m.Name() != "MendReplica" &&
+					m.Name() != "VerifyReplica" && m.Name() != "GetVerification" && !strings.Contains(string(m.Name()), "UnknownReplica")
 			}
 			if refused := strings.Contains(got.message, "may not call"); refused == may {
 				t.Errorf("%s as %s: %s %s", m.FullName(), role, got.code, got.message)

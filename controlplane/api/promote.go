@@ -90,6 +90,10 @@ func (s *replicas) decidePromotion(v *raftfsm.View, who gate.Caller, req *tarnv1
 	}
 	cmd := promoteCommand(who, share, req)
 	cmd.GetPromoteReplica().CatchUp = needsPreparation(share, req) && !s.sourceRolledBack(target)
+	if !req.GetForce() && !cmd.GetPromoteReplica().GetCatchUp() && s.newJudge(v).Unproven(share, target) {
+		return nil, gate.Refused(cause.NotInSync, "id", "the replica has to be compared first, since a raised recordsize may have spoiled it; "+
+			"nothing was stopped: promote it when `tarn replica verify %s` has ended", target.GetId())
+	}
 	if wait := req.GetQuiesceWaitTime().AsDuration(); wait > 0 && !req.GetForce() { // else the leader chooses
 		cmd.GetPromoteReplica().Wait = durationpb.New(wait)
 	}

@@ -56,7 +56,7 @@ func (c *core) replicaWithObservation(v *raftfsm.View, who gate.Caller, r *tarnv
 
 func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed *tarnv1.ReplicaObservation) *tarnv1.Replica {
 	out := v.ExpandReplica(r)
-	out.Observed, out.Pins = observed, nil
+	out.Observed, out.Pins, out.Comparison = observed, nil, shownComparison(v, who, r)
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if out.Integrity = proto.CloneOf(v.IntegrityOf(r)); !who.IsOperator() {
 		if hideHost(out); out.GetIntegrity() != nil {
@@ -76,6 +76,9 @@ func hideHost(r *tarnv1.Replica) {
 	r.Error = problem.RedactError(r.GetError())
 	if r.GetObserved() != nil {
 		r.Observed.Mountpoint, r.Observed.KeyFile, r.Observed.LeftOut = "", "", nil
+		if r.GetObserved().GetComparing().GetWaitsFor() != "" {
+			r.Observed.Comparing = nil
+		}
 		r.Observed.Error = problem.RedactError(r.Observed.GetError())
 	}
 	for i, d := range r.GetDivergentCopies() {

@@ -159,6 +159,10 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	}
 	if a.Role == tarnv1.Role_ROLE_SECONDARY {
 		a.Source = f.source(cmp.Or(fencing.GetRecoveringFrom(), fencing.GetOwnerReplicaId()))
+		a.VerifyOrderedAt = r.GetVerifyOrderedAt()
+		if period := extraspec.VerifyPeriod(f.share.GetExtraSpecs()); period != 0 {
+			a.VerifyPeriod = durationpb.New(period)
+		}
 	}
 	if r.GetDamagedInEpoch() == fencing.GetEpoch() {
 		a.DamagedGuid = r.GetDamagedGuid()

@@ -224,6 +224,8 @@ func shareRows() []row {
 		{clusterAction("share_replica:recover"), tarnv1connect.ReplicaServiceCheckRecoveryProcedure, 0},
 		{projectAction("share_replica:resync", byOperator), tarnv1connect.ReplicaServiceResyncReplicaProcedure, 0},
 		{clusterAction("share_replica:mend"), tarnv1connect.ReplicaServiceMendReplicaProcedure, 0},
+		{clusterAction("share_replica:verify"), tarnv1connect.ReplicaServiceVerifyReplicaProcedure, 0},
+		{clusterAction("share_replica:verify"), tarnv1connect.ReplicaServiceGetVerificationProcedure, 0},
 		{projectAction("share_replica:reset_status", byOperator), tarnv1connect.ReplicaServiceResetReplicaStatusProcedure, 0},
 		{projectAction("share_replica:reset_replica_state", byOperator), tarnv1connect.ReplicaServiceResetReplicaStateProcedure, 0},
 		{projectAction("divergent_copy:list", byAll), tarnv1connect.ReplicaServiceListDivergentCopiesProcedure, 0},

@@ -36,6 +36,7 @@ func longFields() map[protoreflect.Name]int {
 		"obstacles":         2000,
 		"obstacle":          2000,
 		"fence_trouble":     2000,
+		"paths":             4096,
 		"mountpoint":        4096,
 		"dataset":           4096,
 		"message":           4096,

@@ -74,6 +74,8 @@ func addInquiryRules(r rules) {
 			c.fail("without_history", "needs a time")
 		}
 	})
+	on(r, func(c *checker, m *tarnv1.VerifyReplicaRequest) { c.id("id", m.GetId()) })
+	on(r, func(c *checker, m *tarnv1.GetVerificationRequest) { c.id("id", m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.MendReplicaRequest) { c.id("id", m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.CheckRecoveryRequest) {
 		c.name("host", m.GetHost())

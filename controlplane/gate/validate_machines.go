@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/identity"
 	"tarn/controlplane/policy"
+	"tarn/internal/compared"
 	"tarn/internal/protostrings"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -73,6 +74,9 @@ func (r rules) mendReport(m *tarnv1.ReportRequest) {
 	for _, replica := range m.GetReplicas() {
 		if !isPlace(replica.GetMovedTo()) {
 			replica.MovedTo = nil
+		}
+		if c := replica.GetComparison(); len(c.GetObjects()) > compared.MaxObjects {
+			c.Objects = c.GetObjects()[:compared.MaxObjects]
 		}
 		c := &checker{rules: r}
 		if c.survey(replica.GetTree()); len(c.violations) > 0 {

@@ -59,7 +59,7 @@ func (t *tally) checkScrub(h *tarnv1.Host, i *tarnv1.PoolIntegrity) {
 	}
 }
 
-// addDamage adds the problem of a replica that ZFS names as damaged, with the remedy for its role.
+// addDamage adds the problem of a replica that is damaged, with the remedy for its role.
 func (t *tally) addDamage(f finding, s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaError) {
 	f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_DATA_DAMAGED, "tarn runbook damaged data"
 	advice := "Get the files back from a copy; see `" + f.command + "`"
@@ -70,6 +70,9 @@ func (t *tally) addDamage(f finding, s *tarnv1.Share, r *tarnv1.Replica, e *tarn
 	default:
 		f.command = "tarn replica mend " + top.GetId()
 		advice = "Run `" + f.command + "`, which keeps its history"
+	}
+	if len(r.GetComparison().GetObjects()) > 0 && t.Who.IsOperator() {
+		advice += "; `tarn replica verify " + r.GetId() + " --last` names the files"
 	}
 	t.addProblem(f, "%s is damaged: %s. %s.", t.replicaText(s, r), ended(e.GetMessage()), advice)
 }

@@ -66,6 +66,8 @@ func (c Copy) reason() tarnv1.LagReason {
 		return tarnv1.LagReason_LAG_REASON_SOURCE_DOWN
 	case failure != 0:
 		return failure
+	case report.GetComparison().GetUnproven():
+		return tarnv1.LagReason_LAG_REASON_UNPROVEN
 	case report.GetOutsideHours() && report.GetTransfer() == nil:
 		return tarnv1.LagReason_LAG_REASON_OUTSIDE_HOURS
 	case c.isNew():

@@ -81,6 +81,7 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 	if !active || serving.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_ERROR { // otherwise checkServing has reported the error
 		t.checkReplicaError(s, r, report)
 	}
+	t.checkComparison(s, r, report)
 	t.checkRulesAndSnapshots(s, r, report)
 	t.checkDurability(s, r, report)
 	t.checkOutvoted(s, r, report)

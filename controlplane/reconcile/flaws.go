@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tarn/controlplane/assignment"
+	"tarn/internal/compared"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -35,6 +36,7 @@ const (
 	flawAhead
 	flawNoStreams
 	flawNoBase
+	flawUnproven
 	flawUnreachable
 	flawLostZone
 	flawLacksMember
@@ -133,8 +135,10 @@ func (r *round) hostFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 func (s *shareFacts) reportedFlaws(rep *tarnv1.Replica) flaws {
 	report := s.report(rep.GetId())
 	needsKey := extraspec.Encrypted(s.GetExtraSpecs()) && !raftfsm.IsBackup(s.Share) && report.GetKeyState() != tarnv1.KeyState_KEY_STATE_AVAILABLE
+	last := compared.Newest(rep, report)
 	missing, code := report.GetKeyState() == tarnv1.KeyState_KEY_STATE_MISSING, report.GetError().GetCode()
-	return flawUnreported.when(report == nil) | flawFailed.when(fatal(report)) | flawDamaged.when(Damaged(report)) |
+	return flawUnreported.when(report == nil) | flawFailed.when(fatal(report)) |
+		flawDamaged.when(Damaged(report) || compared.Damaged(last)) | flawUnproven.when(last.GetUnproven()) |
 		flawNoKey.when(missing && !raftfsm.IsBackup(s.Share)) | flawKeyUnknown.when(needsKey && !missing) |
 		flawNoExport.when(code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED) |
 		flawStorageHangs.when(code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE) |

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/internal/compared"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -45,6 +47,7 @@ var flawTexts = map[flaws]flawText{
 	flawNoBase:        {why: "it can receive no increment", remedy: "`tarn status` names the remedy"},
 	flawNoStreams:     {why: "the active replica has got a key of its own, and sends nothing", remedy: "`tarn status` names the remedy"},
 	flawDamaged:       {why: "the replica's pool has found data of it that it cannot read", remedy: "promote another replica, or this one by force"},
+	flawUnproven:      {why: "it has to be compared with the active replica, since a raised recordsize may have left it with other block sizes"},
 	flawSuspect: {why: "the replica's pool cannot read some data, which may be the replica's",
 		remedy: "promote another replica, or accept that with --force --reason WHY"},
 }
@@ -61,12 +64,15 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		}
 	}
 	text, report := flawTexts[flaw], s.report(rep.GetId())
+	last := compared.Newest(rep, report)
 	switch {
 	case flaw == flawNoKey && operator && report.GetEncryption() == tarnv1.ReplicaEncryption_REPLICA_ENCRYPTION_INHERITED:
 		text.why, text.remedy = "its pool on host "+r.hostName(rep)+" is locked", "run `zfs load-key -r "+rep.GetPool()+"` there"
 	case flaw == flawNoKey && operator:
 		text.why = "the share is encrypted and its key is not on host " + r.hostName(rep) + ", or does not fit"
 		text.remedy = "copy the key file from the active replica's host to " + report.GetKeyFile() + "; the agent loads it by itself"
+	case flaw == flawDamaged && compared.Damaged(last):
+		text.why, text.remedy = display.Difference(last), "promote another replica, or run `tarn replica mend "+r.view.Promotable(rep)+"` first"
 	case flaw == flawProperties:
 		text.why = "the replica does not have the share's " + strings.Join(report.GetDifferingProperties(), ", ") + ", so that the wrong people could use its files"
 	case flaw == flawAhead:

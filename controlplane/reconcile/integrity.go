@@ -6,6 +6,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/compared"
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -34,7 +36,25 @@ func (r *round) newUpkeep(h *tarnv1.Host) (ends *timestamppb.Timestamp, changed 
 	return ends, changed
 }
 
-// Damaged reports whether ZFS names the dataset of a report as damaged.
+// updateComparison adds to t a comparison that the state does not have yet.
+func (r *round) updateComparison(rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
+	now := compared.Newest(rep, report)
+	if now != rep.GetComparison() && !proto.Equal(now, rep.GetComparison()) && r.view.CommandVersion() >= raftfsm.Version15 {
+		t.Comparison = cmp.Or(now, &tarnv1.Comparison{})
+	}
+}
+
+// Damaged reports whether ZFS or a comparison has found the dataset of a report damaged.
 func Damaged(report *tarnv1.ReplicaReport) bool {
 	return report.GetDamaged() || report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
+}
+
+// distrust returns why the target of a planned promotion may have other data than its snapshots stand for, or "". It is "" too
+// if a person has consented to a loss.
+func (r *round) distrust(s *shareFacts) string {
+	target := s.replica(s.fencing.GetTargetReplicaId())
+	if s.fencing.GetConsent() != nil || !compared.Distrusted(compared.Newest(target, s.report(target.GetId()))) {
+		return ""
+	}
+	return r.whyNot(s, target, s.reportedFlaws(target)&(flawDamaged|flawUnproven))
 }

@@ -27,7 +27,7 @@ var (
 	forPlanned = purpose{
 		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawNoStreams | flawNoBase |
 			flawUnreachable | flawLacksMember,
-		waits: absent | flawNoData | flawNotReady,
+		waits: absent | flawNoData | flawUnproven | flawNotReady,
 	}
 	// forMove is an evacuation, a failback or a drain.
 	forMove = purpose{
@@ -41,12 +41,12 @@ var (
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
 		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
-		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnreachable | flawNoInstant | flawUnbound | maintenance,
+		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnproven | flawUnreachable | flawNoInstant | flawUnbound | maintenance,
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
 			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound,
-		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | maintenance,
+		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawUnproven | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
 	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}
@@ -65,7 +65,7 @@ func (p purpose) compare(a, b flaws) int {
 
 // penalty returns the time by which a copy has to be newer than a flawless one to be preferred in a failover.
 func (p purpose) penalty(s *shareFacts, f flaws) (d time.Duration) {
-	const slight = flawHostLate | flawStorageHangs | flawUnreachable | flawUnbound | maintenance
+	const slight = flawHostLate | flawStorageHangs | flawUnproven | flawUnreachable | flawUnbound | maintenance
 	if f&p.avoids&^slight != 0 {
 		d = time.Hour
 	}
@@ -114,6 +114,11 @@ func (j Judge) Refusal(share *tarnv1.Share, target *tarnv1.Replica, force, opera
 	}
 	why, remedy := j.r.explainFlaw(s, target, found, operator)
 	return why + "; nothing was stopped: " + remedy, found.reason()
+}
+
+// Unproven reports whether a replica has to be compared before a planned promotion may stop its owner.
+func (j Judge) Unproven(share *tarnv1.Share, target *tarnv1.Replica) bool {
+	return j.r.flawsOf(j.r.facts(share), target)&flawUnproven != 0
 }
 
 // reason returns the typed reason for refusing a replica with these flaws. Those that last come first.

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/assignment"
+	"tarn/internal/compared"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -41,6 +42,8 @@ func (r *round) prepare(s *shareFacts) {
 		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(r.view.Promotable(target)), "")
 	case p.GetConsent() == nil && s.report(target.GetId()).GetError().GetNeedsFullStream(): // waiting would block its mend
 		r.cancel(s, p.GetOpId(), target.GetId(), "its target can receive no increment", "")
+	case p.GetConsent() == nil && compared.Damaged(s.report(target.GetId()).GetComparison()): // so would waiting here
+		r.cancel(s, p.GetOpId(), target.GetId(), "its target is damaged: "+r.whyNot(s, target, flawDamaged), "")
 	case s.guardsTree() && TreeObstacle(s.survey()) != "":
 		r.cancel(s, p.GetOpId(), target.GetId(), TreeObstacle(s.survey()), adviceOnTree)
 	case r.inContainers(s) != "":

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
+	"tarn/internal/compared"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -59,7 +60,7 @@ func changes(t *raftv1.ReplicaTransition) bool {
 	return t.GetStatus() != 0 || t.GetReplicaState() != 0 || t.GetGone() || t.GetError() != nil || t.GetClearError() || t.GetEndManualState() ||
 		t.GetSetExportLocations() || t.GetSetRuleErrors() || t.GetSetDivergentCopies() ||
 		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil || t.GetDataset() != "" || t.GetSyncedAt() != nil ||
-		len(t.GetRemovedSnapshotIds()) > 0 || t.Unencrypted != nil
+		len(t.GetRemovedSnapshotIds()) > 0 || t.Unencrypted != nil || t.GetComparison() != nil
 }
 
 // followMove adds to t a new name or mountpoint that the host of a replica in place has reported.
@@ -105,6 +106,7 @@ func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *ta
 	r.replicaState(s, rep, report, status, t)
 	r.updateExports(s, rep, report, t)
 	r.updateUnencrypted(s, rep, report, t)
+	r.updateComparison(rep, report, t)
 	r.reportPruning(s, rep, report.GetEarlyPruning())
 	t.RemovedSnapshotIds = removedSnapshots(rep, report)
 	if report.GetReady() && !sameRuleErrors(rep.GetRuleErrors(), report.GetRuleErrors()) {
@@ -232,14 +234,15 @@ func (r *round) measuredState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 		inSync    = tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
 		outOfSync = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	)
+	distrusted := compared.Distrusted(compared.Newest(rep, report))
 	switch {
 	case fatal(report):
 		return tarnv1.ReplicaState_REPLICA_STATE_ERROR
 	case raftfsm.MayBeAway(rep) && status == tarnv1.Status_STATUS_AVAILABLE:
-		if r.offsiteInSync(s, rep, report, t) {
+		if r.offsiteInSync(s, rep, report, t) && !distrusted {
 			return inSync
 		}
-	case len(report.GetDifferingProperties()) > 0:
+	case distrusted, len(report.GetDifferingProperties()) > 0:
 		return outOfSync
 	case rep.GetReplicaState() == inSync && r.staysInSync(s, rep, report):
 		return inSync

@@ -37,7 +37,7 @@ func newViews(base string) (*views, error) {
 		"base":   func() string { return base },
 		"static": func() string { return prefix + "static/" + version + "/" },
 		"text":   display.Printable, "enum": display.Enum, "adminState": display.AdminState, "stamp": display.Stamp, "lagReason": display.LagReason,
-		"scrub": display.Scrub, "duration": display.Duration, "bytes": display.Bytes,
+		"scrub": display.Scrub, "foundEqual": display.FoundEqual, "duration": display.Duration, "bytes": display.Bytes,
 		"plural": display.Plural, "place": display.Place, "maker": display.Maker, "epoch": display.Epoch, "fence": display.Fence,
 		"failoverLoss": display.FailoverLoss, "replicaError": display.ReplicaError,
 		"since": since, "prose": prose, "words": display.Words, "percent": percent, "short": shortID,

@@ -19,6 +19,7 @@ var lagReasons = map[tarnv1.LagReason]string{
 	tarnv1.LagReason_LAG_REASON_RATE_LIMIT:         "it receives as fast as its rate limit allows",
 	tarnv1.LagReason_LAG_REASON_SLOW_LINE:          "more was written than the line and the disks have carried",
 	tarnv1.LagReason_LAG_REASON_SOURCE_FAILING:     "the active replica reports an error",
+	tarnv1.LagReason_LAG_REASON_UNPROVEN:           "it is being compared with the active replica, whose block sizes may differ",
 	tarnv1.LagReason_LAG_REASON_CATCHING_UP:        "nothing is known to be in the way",
 }
 

@@ -44,6 +44,7 @@ const (
 	ReplicasKey       = "tarn:replicas"
 	RPOKey            = "tarn:rpo"
 	SquashKey         = "tarn:squash"
+	VerifyKey         = "tarn:verify"
 )
 
 // ClientKeys returns the keys that affect only the share's own NFS clients.

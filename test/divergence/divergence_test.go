@@ -311,6 +311,9 @@ func (nobody) Pull(context.Context, stream.Request) (*stream.Pull, error) {
 func (nobody) Properties(context.Context, stream.Request) (stream.Properties, error) {
 	return stream.Properties{}, errors.New("there is no source")
 }
+func (nobody) Digests(context.Context, stream.Request, bool) (*stream.Digests, error) {
+	return nil, errors.New("there is no source")
+}
 func (nobody) Follow(*tarnv1.Source, func()) *stream.Following { return nil }
 func (nobody) Stopped(string) *tarnv1.CleanStop                { return nil }
 func (nobody) Held(string, string, uint64) bool                { return false }

@@ -52,6 +52,7 @@ func (w *world) settle() {
 			break
 		}
 		w.excludeOrphan(unsettled.Error())
+		w.mendDamagedCopies()
 		if time.Since(begun) > time.Minute {
 			w.renameNamesakes()
 			_ = w.mendBaselessCopies(nil) // the next turn asks again
@@ -76,6 +77,7 @@ func (w *world) settle() {
 		}
 		ran[p.GetCommand()] = true
 	}
+	w.checkSpoiledAreFound()
 }
 
 // hasLostSource reports whether an operator has deleted the copy from which a share is being recovered.

@@ -1,6 +1,7 @@
 package memzfs
 
 import (
+	"cmp"
 	"context"
 	"hash/fnv"
 	"iter"
@@ -10,8 +11,8 @@ import (
 	"tarn/zfs"
 )
 
-// bystander is a file that each filesystem has beside its content, and that only a comparison reads. It is overwritten with each
-// change of the content, so its blocks grow with recordsize, and it meets the fault that zfs.Blocks describes.
+// bystander is a file that each filesystem has beside its content, and that only a comparison reads. It is written with the
+// first content, and overwritten with the first after a change of recordsize. So it meets the fault that zfs.Blocks describes.
 type bystander struct {
 	// Grown is its block size, or 0 before the first write.
 	Grown uint32
@@ -35,8 +36,12 @@ func (b bystander) shape() zfs.Shape {
 	return zfs.ShapeBlocks
 }
 
-// overwriteBystander gives it the blocks that recordsize allows.
+// overwriteBystander gives it the blocks that recordsize allows, if it is due.
 func (h *Host) overwriteBystander(d *dataset) {
+	if d.file.Grown != 0 && !d.resized {
+		return
+	}
+	d.resized = false
 	size, err := strconv.ParseUint(h.property(d, "recordsize").Value, 10, 32)
 	if err != nil {
 		size = defaultRecordSize
@@ -78,11 +83,19 @@ func (h *Host) SpoilNextReceive() {
 	h.spoils = true
 }
 
+// SetDigestsEndless lets each call of Digests last until its context ends.
+func (h *Host) SetDigestsEndless(endless bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.endless = endless
+}
+
 // Digests yields the digests of a snapshot's content, and of the file that a receive can spoil.
 func (h *Host) Digests(ctx context.Context, req zfs.DigestRequest) iter.Seq2[zfs.Digest, error] {
 	return func(yield func(zfs.Digest, error) bool) {
 		var data []byte
 		var file bystander
+		var endless bool
 		full := req.Snapshot.FullName()
 		err := h.do(ctx, "digest", full, func() error {
 			s, err := h.snapshotNamed("send", full)
@@ -92,11 +105,14 @@ func (h *Host) Digests(ctx context.Context, req zfs.DigestRequest) iter.Seq2[zfs
 			case req.Raw != (s.of.secret != nil):
 				return fail("send", full, zfs.ErrUnsupported)
 			}
-			data, file = s.data, s.file
+			data, file, endless = s.data, s.file, h.endless
 			return nil
 		})
+		if err == nil && endless {
+			<-ctx.Done()
+		}
 		if err == nil {
-			err = req.Read(len(data))
+			err = cmp.Or(req.Read(len(data)), ctx.Err())
 		}
 		if err != nil {
 			yield(zfs.Digest{}, err)

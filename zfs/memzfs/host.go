@@ -21,8 +21,8 @@ type Host struct {
 	calls int
 	// limits has the number of snapshots that fit into a pool, if that is limited.
 	limits map[string]int
-	// spoils is set by SpoilNextReceive.
-	spoils bool
+	// spoils is set by SpoilNextReceive, and endless by SetDigestsEndless.
+	spoils, endless bool
 	// Before, if set, is called before every operation, without the mutex held. If it returns an
 	// error, the operation fails with it. After is called in the same way once the operation has taken
 	// effect.
@@ -45,6 +45,7 @@ type dataset struct {
 	origin  *snapshot
 	data    []byte
 	file    bystander
+	resized bool // recordsize has changed since the last write
 	written int64
 	snaps   []*snapshot
 	marks   []zfs.Version

@@ -115,6 +115,9 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) er
 	return h.do(ctx, "set", name, func() error {
 		d, err := h.get("set", name)
 		if err == nil {
+			if size, set := props["recordsize"]; set && size != d.props["recordsize"] {
+				d.resized = !h.readOnly(d)
+			}
 			maps.Copy(d.props, props)
 			for _, limit := range []string{zfs.PropQuota, zfs.PropRefQuota} {
 				if props[limit] == "none" {

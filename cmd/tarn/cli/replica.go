@@ -19,6 +19,7 @@ type replicaCmd struct {
 	Show              replicaShow           `cmd:"" help:"Show one replica."`
 	Promote           replicaPromote        `cmd:"" help:"For scripts; see tarn promote. Make a replica the active one, without a plan. In a writable share this changes nothing."`
 	CancelPromotion   replicaCancel         `cmd:"" help:"Cancel a share's promotion, so that the previous active replica takes writes again."`
+	Verify            replicaVerify         `cmd:"" help:"Read a copy and the active replica, and compare their data; operators only."`
 	Mend              replicaMend           `cmd:"" help:"Put a damaged copy aside with its history, and make a new one; operators only."`
 	Resync            replicaResync         `cmd:"" help:"Compare a replica's snapshots with its source again, and send it the latest writes; operators only."`
 	Set               replicaSet            `cmd:"" help:"Set a replica's metadata or retention policy, or the RPO, hours and rate limit of an off-site one."`
@@ -68,6 +69,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Placement", sentence(display.Placement)},
 		{"May be away", offsiteText},
 		{"History", func(r *tarnv1.Replica) string { return extentText(r.GetObserved().GetHistory()) }},
+		{"Last found equal", sentence(display.FoundEqual)},
 		{"Last clean scrub", sentence(display.Scrub)},
 		{"Key", func(r *tarnv1.Replica) string { return keyText(r.GetObserved()) }},
 		{"Mountpoint", func(r *tarnv1.Replica) string { return r.GetObserved().GetMountpoint() }},

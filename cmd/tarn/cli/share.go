@@ -70,6 +70,7 @@ var shareView = view[*tarnv1.Share]{
 		{"Path", (*tarnv1.Share).GetPath},
 		{"Has replicas", func(s *tarnv1.Share) string { return boolText(s.GetHasReplicas()) }},
 		{"History", historiesText},
+		{"Last found equal", foundEqualText},
 		{"Key", missingKeysText},
 		{"Access rules", func(s *tarnv1.Share) string { return enumText(s.GetAccessRulesStatus()) }},
 		{"Share network", (*tarnv1.Share).GetShareNetworkId},

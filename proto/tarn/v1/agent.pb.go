@@ -833,9 +833,12 @@ type Assignment struct {
 	// The group has tarn:one_instant. Its owner snapshots all members at once, and its copies report the newest common round.
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	// The share has tarn:pool_encryption: its replicas inherit the keys of their pools, unless they have their own.
-	PoolKey       bool `protobuf:"varint,541,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	PoolKey bool `protobuf:"varint,541,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
+	// For a copy: Replica.verify_ordered_at, and the period of tarn:verify, which is unset for off.
+	VerifyOrderedAt *timestamppb.Timestamp `protobuf:"bytes,810,opt,name=verify_ordered_at,json=verifyOrderedAt,proto3" json:"verify_ordered_at,omitempty"`
+	VerifyPeriod    *durationpb.Duration   `protobuf:"bytes,811,opt,name=verify_period,json=verifyPeriod,proto3" json:"verify_period,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -1314,6 +1317,20 @@ func (x *Assignment) GetPoolKey() bool {
 		return x.PoolKey
 	}
 	return false
+}
+
+func (x *Assignment) GetVerifyOrderedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.VerifyOrderedAt
+	}
+	return nil
+}
+
+func (x *Assignment) GetVerifyPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.VerifyPeriod
+	}
+	return nil
 }
 
 // Inheritance makes a replica keep all snapshots of other tools, and those that its fields describe.
@@ -2566,6 +2583,7 @@ type Inquiry struct {
 	//	*Inquiry_Containers
 	//	*Inquiry_Offers
 	//	*Inquiry_OfferPlan
+	//	*Inquiry_Paths
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2714,6 +2732,15 @@ func (x *Inquiry) GetOfferPlan() *OfferPlanQuestion {
 	return nil
 }
 
+func (x *Inquiry) GetPaths() *PathsQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_Paths); ok {
+			return x.Paths
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -2762,6 +2789,10 @@ type Inquiry_OfferPlan struct {
 	OfferPlan *OfferPlanQuestion `protobuf:"bytes,20,opt,name=offer_plan,json=offerPlan,proto3,oneof"`
 }
 
+type Inquiry_Paths struct {
+	Paths *PathsQuestion `protobuf:"bytes,21,opt,name=paths,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -2784,6 +2815,8 @@ func (*Inquiry_Offers) isInquiry_Question() {}
 
 func (*Inquiry_OfferPlan) isInquiry_Question() {}
 
+func (*Inquiry_Paths) isInquiry_Question() {}
+
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2803,6 +2836,7 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_Containers
 	//	*InquiryAnswer_Offers
 	//	*InquiryAnswer_OfferPlan
+	//	*InquiryAnswer_Paths
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2958,6 +2992,15 @@ func (x *InquiryAnswer) GetOfferPlan() *OfferPlan {
 	return nil
 }
 
+func (x *InquiryAnswer) GetPaths() *PathsAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_Paths); ok {
+			return x.Paths
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -3006,6 +3049,10 @@ type InquiryAnswer_OfferPlan struct {
 	OfferPlan *OfferPlan `protobuf:"bytes,20,opt,name=offer_plan,json=offerPlan,proto3,oneof"`
 }
 
+type InquiryAnswer_Paths struct {
+	Paths *PathsAnswer `protobuf:"bytes,21,opt,name=paths,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -3027,6 +3074,8 @@ func (*InquiryAnswer_Containers) isInquiryAnswer_Answer() {}
 func (*InquiryAnswer_Offers) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_OfferPlan) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_Paths) isInquiryAnswer_Answer() {}
 
 // OffersQuestion asks an off-site host for the datasets of `tarn offsite take` that no replica has yet.
 type OffersQuestion struct {
@@ -4221,7 +4270,7 @@ type ReplicaReport struct {
 	// The dataset of this copy was once the active one, and has not been received anew since. For the root of a tree it
 	// also means that each dataset below it is a member or is excluded.
 	Rejoined bool `protobuf:"varint,440,opt,name=rejoined,proto3" json:"rejoined,omitempty"`
-	// The GUID of its dataset, and whether ZFS names that as damaged.
+	// The GUID of its dataset, and whether ZFS or a comparison has found that damaged.
 	DatasetGuid uint64 `protobuf:"fixed64,450,opt,name=dataset_guid,json=datasetGuid,proto3" json:"dataset_guid,omitempty"`
 	Damaged     bool   `protobuf:"varint,451,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	// The hours of a replica that may be away allow no transfer now.
@@ -4244,7 +4293,9 @@ type ReplicaReport struct {
 	// Set if the last word of the source's host was that it stops.
 	SourceStop *CleanStop `protobuf:"bytes,570,opt,name=source_stop,json=sourceStop,proto3" json:"source_stop,omitempty"`
 	// Rejoined may yet become true: in this epoch a former owner has not pulled, or the root of a tree has not been surveyed.
-	Unsurveyed    bool `protobuf:"varint,571,opt,name=unsurveyed,proto3" json:"unsurveyed,omitempty"`
+	Unsurveyed    bool                `protobuf:"varint,571,opt,name=unsurveyed,proto3" json:"unsurveyed,omitempty"`
+	Comparison    *Comparison         `protobuf:"bytes,810,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Comparing     *ComparisonProgress `protobuf:"bytes,811,opt,name=comparing,proto3" json:"comparing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4669,6 +4720,20 @@ func (x *ReplicaReport) GetUnsurveyed() bool {
 		return x.Unsurveyed
 	}
 	return false
+}
+
+func (x *ReplicaReport) GetComparison() *Comparison {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetComparing() *ComparisonProgress {
+	if x != nil {
+		return x.Comparing
+	}
+	return nil
 }
 
 // CleanStop says that an agent has ended with all writes of an active replica in one snapshot. A later agent may have
@@ -6685,7 +6750,7 @@ var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"]\n" +
+	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"]\n" +
 	"\fLeaveRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
@@ -6720,7 +6785,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xb1\x13\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xbb\x14\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6799,7 +6864,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"reusesHead\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12\x1a\n" +
-	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\"e\n" +
+	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\x12G\n" +
+	"\x11verify_ordered_at\x18\xaa\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x0fverifyOrderedAt\x12?\n" +
+	"\rverify_period\x18\xab\x06 \x01(\v2\x19.google.protobuf.DurationR\fverifyPeriod\"e\n" +
 	"\vInheritance\x12/\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
 	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
@@ -6918,7 +6985,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0ftakes_unchanged\x18\xf2\x02 \x01(\bR\x0etakesUnchanged\x129\n" +
 	"\n" +
 	"full_after\x18\xf3\x02 \x01(\v2\x19.google.protobuf.DurationR\tfullAfterB\x15\n" +
-	"\x13_peer_clock_differs\"\x8c\x05\n" +
+	"\x13_peer_clock_differs\"\xbc\x05\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -6935,9 +7002,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"containers\x121\n" +
 	"\x06offers\x18\x13 \x01(\v2\x17.tarn.v1.OffersQuestionH\x00R\x06offers\x12;\n" +
 	"\n" +
-	"offer_plan\x18\x14 \x01(\v2\x1a.tarn.v1.OfferPlanQuestionH\x00R\tofferPlanB\n" +
+	"offer_plan\x18\x14 \x01(\v2\x1a.tarn.v1.OfferPlanQuestionH\x00R\tofferPlan\x12.\n" +
+	"\x05paths\x18\x15 \x01(\v2\x16.tarn.v1.PathsQuestionH\x00R\x05pathsB\n" +
 	"\n" +
-	"\bquestion\"\x90\x05\n" +
+	"\bquestion\"\xbe\x05\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -6955,7 +7023,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"containers\x12/\n" +
 	"\x06offers\x18\x13 \x01(\v2\x15.tarn.v1.OffersAnswerH\x00R\x06offers\x123\n" +
 	"\n" +
-	"offer_plan\x18\x14 \x01(\v2\x12.tarn.v1.OfferPlanH\x00R\tofferPlanB\b\n" +
+	"offer_plan\x18\x14 \x01(\v2\x12.tarn.v1.OfferPlanH\x00R\tofferPlan\x12,\n" +
+	"\x05paths\x18\x15 \x01(\v2\x14.tarn.v1.PathsAnswerH\x00R\x05pathsB\b\n" +
 	"\x06answer\"$\n" +
 	"\x0eOffersQuestion\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\"6\n" +
@@ -7045,7 +7114,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xc0\x12\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xb2\x13\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -7116,7 +7185,11 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"sourceStop\x12\x1f\n" +
 	"\n" +
 	"unsurveyed\x18\xbb\x04 \x01(\bR\n" +
-	"unsurveyed\"]\n" +
+	"unsurveyed\x124\n" +
+	"\n" +
+	"comparison\x18\xaa\x06 \x01(\v2\x13.tarn.v1.ComparisonR\n" +
+	"comparison\x12:\n" +
+	"\tcomparing\x18\xab\x06 \x01(\v2\x1b.tarn.v1.ComparisonProgressR\tcomparing\"]\n" +
 	"\tCleanStop\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\thead_guid\x18\x02 \x01(\x06R\bheadGuid\x12\x1d\n" +
@@ -7436,25 +7509,29 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*ReplicaWays)(nil),           // 91: tarn.v1.ReplicaWays
 	(*GossipOrders)(nil),          // 92: tarn.v1.GossipOrders
 	(*CheckRecoveryRequest)(nil),  // 93: tarn.v1.CheckRecoveryRequest
-	(*RetentionPreview)(nil),      // 94: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 95: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 96: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 97: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 98: tarn.v1.CheckRecoveryResponse
-	(*OfferPlan)(nil),             // 99: tarn.v1.OfferPlan
-	(*HistoryState)(nil),          // 100: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 101: tarn.v1.PoolIntegrity
-	(*Reservations)(nil),          // 102: tarn.v1.Reservations
-	(*TransferProgress)(nil),      // 103: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 104: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 105: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 106: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 107: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 108: tarn.v1.TreeSurvey
-	(*RecoveryGoal)(nil),          // 109: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 110: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 111: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 112: tarn.v1.StateList
+	(*PathsQuestion)(nil),         // 94: tarn.v1.PathsQuestion
+	(*RetentionPreview)(nil),      // 95: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 96: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 97: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 98: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 99: tarn.v1.CheckRecoveryResponse
+	(*OfferPlan)(nil),             // 100: tarn.v1.OfferPlan
+	(*PathsAnswer)(nil),           // 101: tarn.v1.PathsAnswer
+	(*HistoryState)(nil),          // 102: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 103: tarn.v1.PoolIntegrity
+	(*Reservations)(nil),          // 104: tarn.v1.Reservations
+	(*TransferProgress)(nil),      // 105: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 106: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 107: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 108: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 109: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 110: tarn.v1.TreeSurvey
+	(*Comparison)(nil),            // 111: tarn.v1.Comparison
+	(*ComparisonProgress)(nil),    // 112: tarn.v1.ComparisonProgress
+	(*RecoveryGoal)(nil),          // 113: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 114: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 115: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 116: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -7489,147 +7566,153 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	82,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
 	12,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
 	64,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	78,  // 32: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
-	15,  // 33: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	74,  // 34: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	78,  // 35: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	14,  // 36: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	19,  // 37: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	1,   // 38: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	57,  // 39: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	57,  // 40: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	83,  // 41: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	43,  // 42: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	41,  // 43: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	84,  // 44: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	25,  // 45: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	85,  // 46: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	86,  // 47: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	40,  // 48: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	87,  // 49: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	78,  // 50: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	78,  // 51: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	58,  // 52: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	88,  // 53: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	89,  // 54: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	22,  // 55: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	90,  // 56: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	91,  // 57: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
-	78,  // 58: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	24,  // 59: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	92,  // 60: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	8,   // 61: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	58,  // 62: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	78,  // 63: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	69,  // 64: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	30,  // 65: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	37,  // 66: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	38,  // 67: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	39,  // 68: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	31,  // 69: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	60,  // 70: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	93,  // 71: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	33,  // 72: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	35,  // 73: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	26,  // 74: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
-	28,  // 75: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
-	94,  // 76: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	95,  // 77: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	96,  // 78: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	97,  // 79: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	32,  // 80: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	61,  // 81: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	98,  // 82: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	34,  // 83: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	36,  // 84: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	27,  // 85: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
-	99,  // 86: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
-	29,  // 87: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
-	29,  // 88: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
-	38,  // 89: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
-	74,  // 90: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	78,  // 91: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	78,  // 92: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	100, // 93: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	66,  // 94: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	76,  // 95: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	74,  // 96: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	74,  // 97: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	42,  // 98: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	101, // 99: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	102, // 100: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
-	71,  // 101: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	78,  // 102: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	69,  // 103: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	103, // 104: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	51,  // 105: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	104, // 106: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	52,  // 107: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	105, // 108: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	53,  // 109: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	53,  // 110: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	85,  // 111: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	106, // 112: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	50,  // 113: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	107, // 114: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	49,  // 115: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	47,  // 116: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	59,  // 117: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	108, // 118: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	45,  // 119: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	65,  // 120: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	2,   // 121: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	44,  // 122: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
-	46,  // 123: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	67,  // 124: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	48,  // 125: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	69,  // 126: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	78,  // 127: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	78,  // 128: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	78,  // 129: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	78,  // 130: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	78,  // 131: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 132: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	63,  // 133: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	55,  // 134: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	55,  // 135: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	69,  // 136: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	69,  // 137: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	69,  // 138: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	78,  // 139: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	62,  // 140: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	79,  // 141: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	78,  // 142: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	109, // 143: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	78,  // 144: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	78,  // 145: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	109, // 146: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	110, // 147: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	78,  // 148: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	78,  // 149: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	80,  // 150: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	111, // 151: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	78,  // 152: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	14,  // 153: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	69,  // 154: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	69,  // 155: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	45,  // 156: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	112, // 157: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 158: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 159: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 160: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	54,  // 161: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 162: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 163: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 164: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 165: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	56,  // 166: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 167: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	163, // [163:168] is the sub-list for method output_type
-	158, // [158:163] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	78,  // 32: tarn.v1.Assignment.verify_ordered_at:type_name -> google.protobuf.Timestamp
+	69,  // 33: tarn.v1.Assignment.verify_period:type_name -> google.protobuf.Duration
+	78,  // 34: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	15,  // 35: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	74,  // 36: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	78,  // 37: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	14,  // 38: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	19,  // 39: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	1,   // 40: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	57,  // 41: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	57,  // 42: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	83,  // 43: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	43,  // 44: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	41,  // 45: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	84,  // 46: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	25,  // 47: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	85,  // 48: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	86,  // 49: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	40,  // 50: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	87,  // 51: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	78,  // 52: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	78,  // 53: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	58,  // 54: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	88,  // 55: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	89,  // 56: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	22,  // 57: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	90,  // 58: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	91,  // 59: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	78,  // 60: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	24,  // 61: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	92,  // 62: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	8,   // 63: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	58,  // 64: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	78,  // 65: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	69,  // 66: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	30,  // 67: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	37,  // 68: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	38,  // 69: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	39,  // 70: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	31,  // 71: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	60,  // 72: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	93,  // 73: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	33,  // 74: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	35,  // 75: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	26,  // 76: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
+	28,  // 77: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
+	94,  // 78: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
+	95,  // 79: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	96,  // 80: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	97,  // 81: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	98,  // 82: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	32,  // 83: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	61,  // 84: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	99,  // 85: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	34,  // 86: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	36,  // 87: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	27,  // 88: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
+	100, // 89: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
+	101, // 90: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
+	29,  // 91: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
+	29,  // 92: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
+	38,  // 93: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
+	74,  // 94: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	78,  // 95: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	78,  // 96: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	102, // 97: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	66,  // 98: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	76,  // 99: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	74,  // 100: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	74,  // 101: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	42,  // 102: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	103, // 103: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	104, // 104: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
+	71,  // 105: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	78,  // 106: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	69,  // 107: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	105, // 108: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	51,  // 109: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	106, // 110: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	52,  // 111: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	107, // 112: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	53,  // 113: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	53,  // 114: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	85,  // 115: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	108, // 116: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	50,  // 117: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	109, // 118: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	49,  // 119: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	47,  // 120: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	59,  // 121: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	110, // 122: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	45,  // 123: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	65,  // 124: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	2,   // 125: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	44,  // 126: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	111, // 127: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
+	112, // 128: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
+	46,  // 129: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	67,  // 130: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	48,  // 131: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	69,  // 132: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	78,  // 133: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	78,  // 134: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	78,  // 135: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	78,  // 136: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	78,  // 137: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 138: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	63,  // 139: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	55,  // 140: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	55,  // 141: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	69,  // 142: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	69,  // 143: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	69,  // 144: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	78,  // 145: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	62,  // 146: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	79,  // 147: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	78,  // 148: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	113, // 149: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	78,  // 150: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	78,  // 151: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	113, // 152: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	114, // 153: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	78,  // 154: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	78,  // 155: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	80,  // 156: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	115, // 157: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	78,  // 158: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	14,  // 159: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	69,  // 160: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	69,  // 161: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	45,  // 162: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	116, // 163: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 164: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 165: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 166: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	54,  // 167: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 168: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 169: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 170: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 171: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	56,  // 172: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 173: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	169, // [169:174] is the sub-list for method output_type
+	164, // [164:169] is the sub-list for method input_type
+	164, // [164:164] is the sub-list for extension type_name
+	164, // [164:164] is the sub-list for extension extendee
+	0,   // [0:164] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7637,6 +7720,7 @@ func file_tarn_v1_agent_proto_init() {
 	if File_tarn_v1_agent_proto != nil {
 		return
 	}
+	file_tarn_v1_comparison_proto_init()
 	file_tarn_v1_gossip_proto_init()
 	file_tarn_v1_types_proto_init()
 	file_tarn_v1_ways_proto_init()
@@ -7654,6 +7738,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_Containers)(nil),
 		(*Inquiry_Offers)(nil),
 		(*Inquiry_OfferPlan)(nil),
+		(*Inquiry_Paths)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[22].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
@@ -7667,6 +7752,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Containers)(nil),
 		(*InquiryAnswer_Offers)(nil),
 		(*InquiryAnswer_OfferPlan)(nil),
+		(*InquiryAnswer_Paths)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[44].OneofWrappers = []any{}
 	file_tarn_v1_agent_proto_msgTypes[48].OneofWrappers = []any{}

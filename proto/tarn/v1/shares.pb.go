@@ -8252,7 +8252,7 @@ var File_tarn_v1_shares_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\n" +
-	"\x14tarn/v1/shares.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"\a\n" +
+	"\x14tarn/v1/shares.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"\a\n" +
 	"\x05Empty\"T\n" +
 	"\n" +
 	"GetRequest\x12\x0e\n" +
@@ -9070,7 +9070,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xa4\x13\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xb1\x14\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -9096,7 +9096,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x11SetReplicaOffsite\x12!.tarn.v1.SetReplicaOffsiteRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
 	"\x0eRecoverReplica\x12\x1e.tarn.v1.RecoverReplicaRequest\x1a\x10.tarn.v1.Replica\x12A\n" +
 	"\rRecoverShares\x12\x1d.tarn.v1.RecoverSharesRequest\x1a\x11.tarn.v1.Recovery\x12H\n" +
-	"\vMendReplica\x12\x1b.tarn.v1.MendReplicaRequest\x1a\x1c.tarn.v1.MendReplicaResponse\x12N\n" +
+	"\vMendReplica\x12\x1b.tarn.v1.MendReplicaRequest\x1a\x1c.tarn.v1.MendReplicaResponse\x12@\n" +
+	"\rVerifyReplica\x12\x1d.tarn.v1.VerifyReplicaRequest\x1a\x10.tarn.v1.Replica\x12I\n" +
+	"\x0fGetVerification\x12\x1f.tarn.v1.GetVerificationRequest\x1a\x15.tarn.v1.Verification\x12N\n" +
 	"\rCheckRecovery\x12\x1d.tarn.v1.CheckRecoveryRequest\x1a\x1e.tarn.v1.CheckRecoveryResponse\x12W\n" +
 	"\x1aListReplicaExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12`\n" +
 	"\x13ListDivergentCopies\x12#.tarn.v1.ListDivergentCopiesRequest\x1a$.tarn.v1.ListDivergentCopiesResponse\x12N\n" +
@@ -9325,10 +9327,13 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*Reservations)(nil),                  // 161: tarn.v1.Reservations
 	(*RecordedDataset)(nil),               // 162: tarn.v1.RecordedDataset
 	(*QuotaUsage)(nil),                    // 163: tarn.v1.QuotaUsage
-	(*CheckRecoveryRequest)(nil),          // 164: tarn.v1.CheckRecoveryRequest
-	(*QuotaLimits)(nil),                   // 165: tarn.v1.QuotaLimits
-	(*CheckRecoveryResponse)(nil),         // 166: tarn.v1.CheckRecoveryResponse
-	(*DivergentDetail)(nil),               // 167: tarn.v1.DivergentDetail
+	(*VerifyReplicaRequest)(nil),          // 164: tarn.v1.VerifyReplicaRequest
+	(*GetVerificationRequest)(nil),        // 165: tarn.v1.GetVerificationRequest
+	(*CheckRecoveryRequest)(nil),          // 166: tarn.v1.CheckRecoveryRequest
+	(*QuotaLimits)(nil),                   // 167: tarn.v1.QuotaLimits
+	(*Verification)(nil),                  // 168: tarn.v1.Verification
+	(*CheckRecoveryResponse)(nil),         // 169: tarn.v1.CheckRecoveryResponse
+	(*DivergentDetail)(nil),               // 170: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -9520,138 +9525,142 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	47,  // 186: tarn.v1.ReplicaService.RecoverReplica:input_type -> tarn.v1.RecoverReplicaRequest
 	48,  // 187: tarn.v1.ReplicaService.RecoverShares:input_type -> tarn.v1.RecoverSharesRequest
 	104, // 188: tarn.v1.ReplicaService.MendReplica:input_type -> tarn.v1.MendReplicaRequest
-	164, // 189: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
-	6,   // 190: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	96,  // 191: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	102, // 192: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	103, // 193: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	98,  // 194: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	100, // 195: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	100, // 196: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	101, // 197: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	66,  // 198: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	6,   // 199: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	69,  // 200: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	71,  // 201: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	72,  // 202: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	67,  // 203: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	68,  // 204: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	42,  // 205: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	6,   // 206: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	73,  // 207: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	75,  // 208: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	6,   // 209: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	80,  // 210: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	82,  // 211: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	6,   // 212: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	76,  // 213: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	6,   // 214: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	77,  // 215: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	79,  // 216: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	6,   // 217: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	83,  // 218: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	165, // 219: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	83,  // 220: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	6,   // 221: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	85,  // 222: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	6,   // 223: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	87,  // 224: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	123, // 225: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	123, // 226: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	9,   // 227: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	123, // 228: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	5,   // 229: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	123, // 230: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	123, // 231: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	123, // 232: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	123, // 233: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	34,  // 234: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	34,  // 235: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	133, // 236: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	133, // 237: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	25,  // 238: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	133, // 239: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	29,  // 240: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	5,   // 241: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	133, // 242: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	133, // 243: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	133, // 244: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	133, // 245: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	133, // 246: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	133, // 247: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	133, // 248: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	133, // 249: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	19,  // 250: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	18,  // 251: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
-	21,  // 252: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	133, // 253: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	133, // 254: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	133, // 255: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	44,  // 256: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	91,  // 257: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	94,  // 258: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	135, // 259: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	135, // 260: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	56,  // 261: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	58,  // 262: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	59,  // 263: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	5,   // 264: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
-	5,   // 265: tarn.v1.ReplicaService.CheckReplica:output_type -> tarn.v1.Empty
-	147, // 266: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	62,  // 267: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	135, // 268: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	135, // 269: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	135, // 270: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	135, // 271: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	5,   // 272: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	18,  // 273: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
-	19,  // 274: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	135, // 275: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	135, // 276: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	135, // 277: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	135, // 278: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	135, // 279: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
-	135, // 280: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
-	49,  // 281: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
-	105, // 282: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
-	166, // 283: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
-	44,  // 284: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	97,  // 285: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	167, // 286: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	159, // 287: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	99,  // 288: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	135, // 289: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	133, // 290: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	160, // 291: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	148, // 292: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	148, // 293: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	70,  // 294: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	148, // 295: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	5,   // 296: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	148, // 297: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	148, // 298: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	148, // 299: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	150, // 300: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	74,  // 301: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	134, // 302: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	134, // 303: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	81,  // 304: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	134, // 305: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	5,   // 306: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	153, // 307: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	153, // 308: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	78,  // 309: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	153, // 310: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	5,   // 311: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	84,  // 312: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	84,  // 313: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	5,   // 314: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	154, // 315: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	86,  // 316: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	5,   // 317: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	88,  // 318: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	225, // [225:319] is the sub-list for method output_type
-	131, // [131:225] is the sub-list for method input_type
+	164, // 189: tarn.v1.ReplicaService.VerifyReplica:input_type -> tarn.v1.VerifyReplicaRequest
+	165, // 190: tarn.v1.ReplicaService.GetVerification:input_type -> tarn.v1.GetVerificationRequest
+	166, // 191: tarn.v1.ReplicaService.CheckRecovery:input_type -> tarn.v1.CheckRecoveryRequest
+	6,   // 192: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	96,  // 193: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	102, // 194: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	103, // 195: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	98,  // 196: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	100, // 197: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	100, // 198: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	101, // 199: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	66,  // 200: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	6,   // 201: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	69,  // 202: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	71,  // 203: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	72,  // 204: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	67,  // 205: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	68,  // 206: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	42,  // 207: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	6,   // 208: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	73,  // 209: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	75,  // 210: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	6,   // 211: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	80,  // 212: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	82,  // 213: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	6,   // 214: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	76,  // 215: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	6,   // 216: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	77,  // 217: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	79,  // 218: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	6,   // 219: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	83,  // 220: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	167, // 221: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	83,  // 222: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	6,   // 223: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	85,  // 224: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	6,   // 225: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	87,  // 226: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	123, // 227: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	123, // 228: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	9,   // 229: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	123, // 230: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	5,   // 231: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	123, // 232: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	123, // 233: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	123, // 234: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	123, // 235: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	34,  // 236: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	34,  // 237: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	133, // 238: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	133, // 239: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	25,  // 240: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	133, // 241: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	29,  // 242: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	5,   // 243: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	133, // 244: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	133, // 245: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	133, // 246: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	133, // 247: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	133, // 248: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	133, // 249: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	133, // 250: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	133, // 251: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	19,  // 252: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	18,  // 253: tarn.v1.ShareService.PreviewShareEncryption:output_type -> tarn.v1.EncryptionPreview
+	21,  // 254: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	133, // 255: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	133, // 256: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	133, // 257: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	44,  // 258: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	91,  // 259: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	94,  // 260: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	135, // 261: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	135, // 262: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	56,  // 263: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	58,  // 264: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	59,  // 265: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	5,   // 266: tarn.v1.ReplicaService.CheckPromotion:output_type -> tarn.v1.Empty
+	5,   // 267: tarn.v1.ReplicaService.CheckReplica:output_type -> tarn.v1.Empty
+	147, // 268: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	62,  // 269: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	135, // 270: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	135, // 271: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	135, // 272: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	135, // 273: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	5,   // 274: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	18,  // 275: tarn.v1.ReplicaService.PreviewReplicaEncryption:output_type -> tarn.v1.EncryptionPreview
+	19,  // 276: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	135, // 277: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	135, // 278: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	135, // 279: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	135, // 280: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	135, // 281: tarn.v1.ReplicaService.SetReplicaOffsite:output_type -> tarn.v1.Replica
+	135, // 282: tarn.v1.ReplicaService.RecoverReplica:output_type -> tarn.v1.Replica
+	49,  // 283: tarn.v1.ReplicaService.RecoverShares:output_type -> tarn.v1.Recovery
+	105, // 284: tarn.v1.ReplicaService.MendReplica:output_type -> tarn.v1.MendReplicaResponse
+	135, // 285: tarn.v1.ReplicaService.VerifyReplica:output_type -> tarn.v1.Replica
+	168, // 286: tarn.v1.ReplicaService.GetVerification:output_type -> tarn.v1.Verification
+	169, // 287: tarn.v1.ReplicaService.CheckRecovery:output_type -> tarn.v1.CheckRecoveryResponse
+	44,  // 288: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	97,  // 289: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	170, // 290: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	159, // 291: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	99,  // 292: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	135, // 293: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	133, // 294: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	160, // 295: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	148, // 296: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	148, // 297: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	70,  // 298: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	148, // 299: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	5,   // 300: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	148, // 301: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	148, // 302: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	148, // 303: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	150, // 304: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	74,  // 305: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	134, // 306: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	134, // 307: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	81,  // 308: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	134, // 309: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	5,   // 310: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	153, // 311: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	153, // 312: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	78,  // 313: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	153, // 314: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	5,   // 315: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	84,  // 316: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	84,  // 317: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	5,   // 318: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	154, // 319: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	86,  // 320: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	5,   // 321: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	88,  // 322: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	227, // [227:323] is the sub-list for method output_type
+	131, // [131:227] is the sub-list for method input_type
 	131, // [131:131] is the sub-list for extension type_name
 	131, // [131:131] is the sub-list for extension extendee
 	0,   // [0:131] is the sub-list for field type_name
@@ -9662,6 +9671,7 @@ func file_tarn_v1_shares_proto_init() {
 	if File_tarn_v1_shares_proto != nil {
 		return
 	}
+	file_tarn_v1_comparison_proto_init()
 	file_tarn_v1_types_proto_init()
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}

@@ -946,7 +946,7 @@ const (
 	ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED        ReplicaErrorCode = 14
 	// The key of an encrypted share is not on the host, or does not fit.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE ReplicaErrorCode = 16
-	// The pool has found files or snapshots of the dataset that cannot be read.
+	// The pool has found files or snapshots of the dataset that cannot be read, or a comparison has found a difference.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED ReplicaErrorCode = 17
 	// The dataset cannot be adopted, or cannot be released under its former name.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE ReplicaErrorCode = 15
@@ -2045,6 +2045,8 @@ const (
 	LagReason_LAG_REASON_SOURCE_FAILING LagReason = 11
 	// Nothing is known to be in the way: the copy waits for its next transfer, or is being healed.
 	LagReason_LAG_REASON_CATCHING_UP LagReason = 12
+	// The copy has to be compared with its source: see Comparison.unproven.
+	LagReason_LAG_REASON_UNPROVEN LagReason = 13
 )
 
 // Enum value maps for LagReason.
@@ -2063,6 +2065,7 @@ var (
 		10: "LAG_REASON_SLOW_LINE",
 		11: "LAG_REASON_SOURCE_FAILING",
 		12: "LAG_REASON_CATCHING_UP",
+		13: "LAG_REASON_UNPROVEN",
 	}
 	LagReason_value = map[string]int32{
 		"LAG_REASON_UNSPECIFIED":        0,
@@ -2078,6 +2081,7 @@ var (
 		"LAG_REASON_SLOW_LINE":          10,
 		"LAG_REASON_SOURCE_FAILING":     11,
 		"LAG_REASON_CATCHING_UP":        12,
+		"LAG_REASON_UNPROVEN":           13,
 	}
 )
 
@@ -3261,8 +3265,10 @@ type ReplicaHistory struct {
 	KeyMissing bool `protobuf:"varint,400,opt,name=key_missing,json=keyMissing,proto3" json:"key_missing,omitempty"`
 	// For a group: the members that have a policy of their own on this replica's pool.
 	MemberPolicies []*MemberPolicy `protobuf:"bytes,730,rep,name=member_policies,json=memberPolicies,proto3" json:"member_policies,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Replica.comparison.
+	Comparison    *Comparison `protobuf:"bytes,810,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaHistory) Reset() {
@@ -3347,6 +3353,13 @@ func (x *ReplicaHistory) GetKeyMissing() bool {
 func (x *ReplicaHistory) GetMemberPolicies() []*MemberPolicy {
 	if x != nil {
 		return x.MemberPolicies
+	}
+	return nil
+}
+
+func (x *ReplicaHistory) GetComparison() *Comparison {
+	if x != nil {
+		return x.Comparison
 	}
 	return nil
 }
@@ -5148,9 +5161,13 @@ type Replica struct {
 	// one whose keep differs from the group's.
 	OwnKeep bool `protobuf:"varint,730,opt,name=own_keep,json=ownKeep,proto3" json:"own_keep,omitempty"`
 	// Set once its host has reported that it is less encrypted than it seems.
-	Unencrypted   Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted" json:"unencrypted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unencrypted Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted" json:"unencrypted,omitempty"`
+	// For a copy: its last comparison with its source. For that of a group, responses have the worst among its members.
+	Comparison *Comparison `protobuf:"bytes,810,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	// Set from an order of VerifyReplica until that is answered.
+	VerifyOrderedAt *timestamppb.Timestamp `protobuf:"bytes,811,opt,name=verify_ordered_at,json=verifyOrderedAt,proto3" json:"verify_ordered_at,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -5561,6 +5578,20 @@ func (x *Replica) GetUnencrypted() Unencrypted {
 	return Unencrypted_UNENCRYPTED_UNSPECIFIED
 }
 
+func (x *Replica) GetComparison() *Comparison {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
+func (x *Replica) GetVerifyOrderedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.VerifyOrderedAt
+	}
+	return nil
+}
+
 // FormerKeep is a retention policy that has been replaced.
 type FormerKeep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5744,7 +5775,8 @@ type ReplicaObservation struct {
 	// For the active replica of a group: TreeSurvey.aside_bytes.
 	AsideBytes int64 `protobuf:"varint,550,opt,name=aside_bytes,json=asideBytes,proto3" json:"aside_bytes,omitempty"`
 	// Set for a copy that is beyond its RPO, or not in sync.
-	LagReason LagReason `protobuf:"varint,460,opt,name=lag_reason,json=lagReason,proto3,enum=tarn.v1.LagReason" json:"lag_reason,omitempty"`
+	LagReason LagReason           `protobuf:"varint,460,opt,name=lag_reason,json=lagReason,proto3,enum=tarn.v1.LagReason" json:"lag_reason,omitempty"`
+	Comparing *ComparisonProgress `protobuf:"bytes,810,opt,name=comparing,proto3" json:"comparing,omitempty"`
 	// For a writable share: the number of files in the replica's directory outvoted.
 	OutvotedFiles int32 `protobuf:"varint,480,opt,name=outvoted_files,json=outvotedFiles,proto3" json:"outvoted_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5954,6 +5986,13 @@ func (x *ReplicaObservation) GetLagReason() LagReason {
 		return x.LagReason
 	}
 	return LagReason_LAG_REASON_UNSPECIFIED
+}
+
+func (x *ReplicaObservation) GetComparing() *ComparisonProgress {
+	if x != nil {
+		return x.Comparing
+	}
+	return nil
 }
 
 func (x *ReplicaObservation) GetOutvotedFiles() int32 {
@@ -13129,7 +13168,7 @@ var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12tarn/v1/ways.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
+	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x12tarn/v1/ways.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
 	"\tShareType\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -13264,7 +13303,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vShareOrigin\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
-	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xd0\x02\n" +
+	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\x86\x03\n" +
 	"\x0eReplicaHistory\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12+\n" +
@@ -13275,7 +13314,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fformer_keeps\x18\xde\x02 \x03(\v2\x13.tarn.v1.FormerKeepR\vformerKeeps\x12 \n" +
 	"\vkey_missing\x18\x90\x03 \x01(\bR\n" +
 	"keyMissing\x12?\n" +
-	"\x0fmember_policies\x18\xda\x05 \x03(\v2\x15.tarn.v1.MemberPolicyR\x0ememberPolicies\"w\n" +
+	"\x0fmember_policies\x18\xda\x05 \x03(\v2\x15.tarn.v1.MemberPolicyR\x0ememberPolicies\x124\n" +
+	"\n" +
+	"comparison\x18\xaa\x06 \x01(\v2\x13.tarn.v1.ComparisonR\n" +
+	"comparison\"w\n" +
 	"\fMemberPolicy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x12\x1d\n" +
@@ -13447,7 +13489,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\x90\x13\n" +
+	"replicated\"\x8f\x14\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -13510,7 +13552,11 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x12D\n" +
 	"\x10missed_deletions\x18\xea\x03 \x03(\v2\x18.tarn.v1.DeletedSnapshotR\x0fmissedDeletions\x12\x1a\n" +
 	"\bown_keep\x18\xda\x05 \x01(\bR\aownKeep\x127\n" +
-	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x1a;\n" +
+	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedR\vunencrypted\x124\n" +
+	"\n" +
+	"comparison\x18\xaa\x06 \x01(\v2\x13.tarn.v1.ComparisonR\n" +
+	"comparison\x12G\n" +
+	"\x11verify_ordered_at\x18\xab\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x0fverifyOrderedAt\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
@@ -13523,7 +13569,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xda\b\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\x96\t\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -13558,7 +13604,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vaside_bytes\x18\xa6\x04 \x01(\x03R\n" +
 	"asideBytes\x122\n" +
 	"\n" +
-	"lag_reason\x18\xcc\x03 \x01(\x0e2\x12.tarn.v1.LagReasonR\tlagReason\x12&\n" +
+	"lag_reason\x18\xcc\x03 \x01(\x0e2\x12.tarn.v1.LagReasonR\tlagReason\x12:\n" +
+	"\tcomparing\x18\xaa\x06 \x01(\v2\x1b.tarn.v1.ComparisonProgressR\tcomparing\x12&\n" +
 	"\x0eoutvoted_files\x18\xe0\x03 \x01(\x05R\routvotedFiles\"\xce\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
@@ -14551,7 +14598,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x17DATA_ERRORS_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11DATA_ERRORS_ASIDE\x10\x01\x12\x15\n" +
 	"\x11DATA_ERRORS_NAMED\x10\x02\x12\x17\n" +
-	"\x13DATA_ERRORS_UNNAMED\x10\x03*\x80\x03\n" +
+	"\x13DATA_ERRORS_UNNAMED\x10\x03*\x99\x03\n" +
 	"\tLagReason\x12\x1a\n" +
 	"\x16LAG_REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14LAG_REASON_HOST_DOWN\x10\x01\x12\x1a\n" +
@@ -14566,7 +14613,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x14LAG_REASON_SLOW_LINE\x10\n" +
 	"\x12\x1d\n" +
 	"\x19LAG_REASON_SOURCE_FAILING\x10\v\x12\x1a\n" +
-	"\x16LAG_REASON_CATCHING_UP\x10\f*\xac\x01\n" +
+	"\x16LAG_REASON_CATCHING_UP\x10\f\x12\x17\n" +
+	"\x13LAG_REASON_UNPROVEN\x10\r*\xac\x01\n" +
 	"\tDiskFault\x12\x1a\n" +
 	"\x16DISK_FAULT_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17DISK_FAULT_LITTLE_SPACE\x10\x01\x12\x19\n" +
@@ -14747,8 +14795,10 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 154: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 155: google.protobuf.Duration
 	(*ClientAccess)(nil),          // 156: tarn.v1.ClientAccess
-	(*Ways)(nil),                  // 157: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 158: tarn.v1.PlannedMove
+	(*Comparison)(nil),            // 157: tarn.v1.Comparison
+	(*ComparisonProgress)(nil),    // 158: tarn.v1.ComparisonProgress
+	(*Ways)(nil),                  // 159: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 160: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
 	136, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
@@ -14786,229 +14836,233 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	42,  // 32: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
 	57,  // 33: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
 	41,  // 34: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
-	154, // 35: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	43,  // 36: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	154, // 37: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 38: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 39: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 40: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	154, // 41: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 42: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 43: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 44: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	52,  // 45: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	53,  // 46: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	154, // 47: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	51,  // 48: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	49,  // 49: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	48,  // 50: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	154, // 51: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	47,  // 52: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	50,  // 53: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	26,  // 54: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	121, // 55: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	134, // 56: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	154, // 57: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	69,  // 58: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	154, // 59: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	154, // 60: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	154, // 61: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	52,  // 62: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	48,  // 63: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 64: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	154, // 65: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 66: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 67: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	23,  // 68: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	154, // 69: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	154, // 70: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	155, // 71: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	154, // 72: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	155, // 73: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	55,  // 74: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	154, // 75: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	155, // 76: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	154, // 77: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	53,  // 78: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	68,  // 79: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	54,  // 80: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
-	0,   // 81: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 82: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	154, // 83: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	154, // 84: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	154, // 85: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	140, // 86: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	78,  // 87: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	83,  // 88: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	154, // 89: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	61,  // 90: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	68,  // 91: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	59,  // 92: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	110, // 93: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	154, // 94: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	58,  // 95: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	119, // 96: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	57,  // 97: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	129, // 98: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	131, // 99: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	132, // 100: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	133, // 101: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	120, // 102: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	12,  // 103: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	154, // 104: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 105: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 106: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	154, // 107: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	154, // 108: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	155, // 109: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	60,  // 110: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	20,  // 111: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	154, // 112: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	61,  // 113: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	13,  // 114: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	42,  // 115: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	117, // 116: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	31,  // 117: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	155, // 118: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	155, // 119: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	14,  // 120: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	154, // 121: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	63,  // 122: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	154, // 123: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	64,  // 124: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	155, // 125: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	155, // 126: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	154, // 127: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	154, // 128: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
-	15,  // 129: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	154, // 130: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 131: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	154, // 132: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	66,  // 133: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	154, // 134: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	154, // 135: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	69,  // 136: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	16,  // 137: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	154, // 138: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	68,  // 139: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	71,  // 140: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	154, // 141: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	154, // 142: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	154, // 143: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	116, // 144: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	157, // 145: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	73,  // 146: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
-	74,  // 147: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
-	75,  // 148: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
-	141, // 149: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
-	154, // 150: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	154, // 151: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	154, // 152: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 153: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 154: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	154, // 155: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	154, // 156: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	154, // 157: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 158: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 159: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 160: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	154, // 161: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	154, // 162: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 163: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	143, // 164: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	154, // 165: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	154, // 166: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 167: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	144, // 168: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	154, // 169: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	89,  // 170: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 171: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 172: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 173: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	154, // 174: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	154, // 175: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	145, // 176: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	69,  // 177: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	154, // 178: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 179: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	154, // 180: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	84,  // 181: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	154, // 182: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	88,  // 183: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	87,  // 184: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	158, // 185: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	154, // 186: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	129, // 187: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	86,  // 188: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 189: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	146, // 190: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	90,  // 191: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
-	91,  // 192: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
-	154, // 193: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	147, // 194: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	154, // 195: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	154, // 196: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	96,  // 197: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	97,  // 198: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	148, // 199: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	155, // 200: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	155, // 201: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 202: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	155, // 203: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	53,  // 204: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	86,  // 205: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	103, // 206: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	149, // 207: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	154, // 208: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	154, // 209: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	154, // 210: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	154, // 211: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	155, // 212: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	154, // 213: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 214: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	154, // 215: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	154, // 216: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	154, // 217: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 218: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	112, // 219: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 220: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	154, // 221: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 222: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	53,  // 223: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 224: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 225: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	154, // 226: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	115, // 227: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	150, // 228: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	118, // 229: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	151, // 230: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	115, // 231: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	117, // 232: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	155, // 233: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	154, // 234: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	120, // 235: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	154, // 236: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	114, // 237: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	152, // 238: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 239: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	154, // 240: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	153, // 241: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	127, // 242: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	121, // 243: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	154, // 244: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 245: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	154, // 246: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	154, // 247: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	154, // 248: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	155, // 249: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 250: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	35,  // 251: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
-	54,  // 252: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	253, // [253:253] is the sub-list for method output_type
-	253, // [253:253] is the sub-list for method input_type
-	253, // [253:253] is the sub-list for extension type_name
-	253, // [253:253] is the sub-list for extension extendee
-	0,   // [0:253] is the sub-list for field type_name
+	157, // 35: tarn.v1.ReplicaHistory.comparison:type_name -> tarn.v1.Comparison
+	154, // 36: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	43,  // 37: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	154, // 38: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 39: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 40: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 41: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	154, // 42: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 43: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 44: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 45: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	52,  // 46: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	53,  // 47: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	154, // 48: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	51,  // 49: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	49,  // 50: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	48,  // 51: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	154, // 52: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	47,  // 53: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	50,  // 54: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	26,  // 55: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	121, // 56: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	134, // 57: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	154, // 58: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	69,  // 59: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	154, // 60: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	154, // 61: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	154, // 62: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	52,  // 63: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	48,  // 64: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 65: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	154, // 66: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 67: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 68: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	23,  // 69: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	154, // 70: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	154, // 71: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	155, // 72: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	154, // 73: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	155, // 74: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	55,  // 75: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	154, // 76: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	155, // 77: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	154, // 78: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	53,  // 79: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	68,  // 80: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	54,  // 81: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	0,   // 82: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 83: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	154, // 84: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	154, // 85: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 86: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	140, // 87: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	78,  // 88: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	83,  // 89: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	154, // 90: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 91: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	68,  // 92: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	59,  // 93: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	110, // 94: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	154, // 95: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	58,  // 96: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	119, // 97: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	57,  // 98: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	129, // 99: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	131, // 100: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	132, // 101: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	133, // 102: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	120, // 103: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	12,  // 104: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
+	157, // 105: tarn.v1.Replica.comparison:type_name -> tarn.v1.Comparison
+	154, // 106: tarn.v1.Replica.verify_ordered_at:type_name -> google.protobuf.Timestamp
+	154, // 107: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 108: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 109: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	154, // 110: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	154, // 111: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	155, // 112: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	60,  // 113: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	20,  // 114: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	154, // 115: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 116: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	13,  // 117: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	42,  // 118: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	117, // 119: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	31,  // 120: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	158, // 121: tarn.v1.ReplicaObservation.comparing:type_name -> tarn.v1.ComparisonProgress
+	155, // 122: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	155, // 123: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	14,  // 124: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	154, // 125: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	63,  // 126: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	154, // 127: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	64,  // 128: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
+	155, // 129: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	155, // 130: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	154, // 131: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	154, // 132: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	15,  // 133: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	154, // 134: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 135: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	154, // 136: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	66,  // 137: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	154, // 138: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	154, // 139: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	69,  // 140: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	16,  // 141: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	154, // 142: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	68,  // 143: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	71,  // 144: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	154, // 145: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	154, // 146: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	154, // 147: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	116, // 148: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	159, // 149: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	73,  // 150: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
+	74,  // 151: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
+	75,  // 152: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
+	141, // 153: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
+	154, // 154: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	154, // 155: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	154, // 156: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 157: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	142, // 158: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	154, // 159: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	154, // 160: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 161: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 162: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 163: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 164: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	154, // 165: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	154, // 166: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 167: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	143, // 168: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	154, // 169: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	154, // 170: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 171: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	144, // 172: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	154, // 173: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	89,  // 174: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 175: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 176: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 177: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	154, // 178: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	154, // 179: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	145, // 180: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	69,  // 181: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	154, // 182: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 183: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	154, // 184: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	84,  // 185: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	154, // 186: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	88,  // 187: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	87,  // 188: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	160, // 189: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	154, // 190: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	129, // 191: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	86,  // 192: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 193: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	146, // 194: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	90,  // 195: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	91,  // 196: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	154, // 197: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	147, // 198: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	154, // 199: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	154, // 200: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 201: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	97,  // 202: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	148, // 203: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	155, // 204: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	155, // 205: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 206: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	155, // 207: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	53,  // 208: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	86,  // 209: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	103, // 210: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	149, // 211: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	154, // 212: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	154, // 213: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	154, // 214: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	154, // 215: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	155, // 216: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	154, // 217: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 218: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	154, // 219: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	154, // 220: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	154, // 221: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 222: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	112, // 223: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 224: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	154, // 225: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 226: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	53,  // 227: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 228: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 229: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	154, // 230: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	115, // 231: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	150, // 232: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	118, // 233: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	151, // 234: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	115, // 235: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	117, // 236: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	155, // 237: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	154, // 238: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	120, // 239: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	154, // 240: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	114, // 241: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	152, // 242: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 243: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	154, // 244: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	153, // 245: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	127, // 246: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	121, // 247: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	154, // 248: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 249: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	154, // 250: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	154, // 251: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	154, // 252: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	155, // 253: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 254: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	35,  // 255: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
+	54,  // 256: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	257, // [257:257] is the sub-list for method output_type
+	257, // [257:257] is the sub-list for method input_type
+	257, // [257:257] is the sub-list for extension type_name
+	257, // [257:257] is the sub-list for extension extendee
+	0,   // [0:257] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -15016,6 +15070,7 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
+	file_tarn_v1_comparison_proto_init()
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
 	file_tarn_v1_types_proto_msgTypes[39].OneofWrappers = []any{}

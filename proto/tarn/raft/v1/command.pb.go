@@ -198,6 +198,7 @@ type Command struct {
 	//	*Command_PinSnapshots
 	//	*Command_QueuePromotions
 	//	*Command_StateDiscardedLosses
+	//	*Command_VerifyReplica
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -971,6 +972,15 @@ func (x *Command) GetStateDiscardedLosses() *StateDiscardedLosses {
 	return nil
 }
 
+func (x *Command) GetVerifyReplica() *VerifyReplica {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_VerifyReplica); ok {
+			return x.VerifyReplica
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1278,6 +1288,10 @@ type Command_StateDiscardedLosses struct {
 	StateDiscardedLosses *StateDiscardedLosses `protobuf:"bytes,700,opt,name=state_discarded_losses,json=stateDiscardedLosses,proto3,oneof"`
 }
 
+type Command_VerifyReplica struct {
+	VerifyReplica *VerifyReplica `protobuf:"bytes,810,opt,name=verify_replica,json=verifyReplica,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1427,6 +1441,8 @@ func (*Command_PinSnapshots) isCommand_Verb() {}
 func (*Command_QueuePromotions) isCommand_Verb() {}
 
 func (*Command_StateDiscardedLosses) isCommand_Verb() {}
+
+func (*Command_VerifyReplica) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -3438,6 +3454,51 @@ func (x *ResyncReplica) GetDamagedGuids() map[string]uint64 {
 	return nil
 }
 
+// VerifyReplica sets Replica.verify_ordered_at, also for the replicas of its members. Version 15.
+type VerifyReplica struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyReplica) Reset() {
+	*x = VerifyReplica{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyReplica) ProtoMessage() {}
+
+func (x *VerifyReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyReplica.ProtoReflect.Descriptor instead.
+func (*VerifyReplica) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *VerifyReplica) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 type ResetReplicaStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3448,7 +3509,7 @@ type ResetReplicaStatus struct {
 
 func (x *ResetReplicaStatus) Reset() {
 	*x = ResetReplicaStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3521,7 @@ func (x *ResetReplicaStatus) String() string {
 func (*ResetReplicaStatus) ProtoMessage() {}
 
 func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3534,7 @@ func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ResetReplicaStatus) GetId() string {
@@ -3502,7 +3563,7 @@ type ResetReplicaState struct {
 
 func (x *ResetReplicaState) Reset() {
 	*x = ResetReplicaState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3514,7 +3575,7 @@ func (x *ResetReplicaState) String() string {
 func (*ResetReplicaState) ProtoMessage() {}
 
 func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3527,7 +3588,7 @@ func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaState.ProtoReflect.Descriptor instead.
 func (*ResetReplicaState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ResetReplicaState) GetId() string {
@@ -3562,7 +3623,7 @@ type CreateSnapshot struct {
 
 func (x *CreateSnapshot) Reset() {
 	*x = CreateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3635,7 @@ func (x *CreateSnapshot) String() string {
 func (*CreateSnapshot) ProtoMessage() {}
 
 func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3648,7 @@ func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshot.ProtoReflect.Descriptor instead.
 func (*CreateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CreateSnapshot) GetSnapshot() *v1.Snapshot {
@@ -3618,7 +3679,7 @@ type UpdateSnapshot struct {
 
 func (x *UpdateSnapshot) Reset() {
 	*x = UpdateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3691,7 @@ func (x *UpdateSnapshot) String() string {
 func (*UpdateSnapshot) ProtoMessage() {}
 
 func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3704,7 @@ func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshot.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UpdateSnapshot) GetId() string {
@@ -3691,7 +3752,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +3764,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3716,7 +3777,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteSnapshot) GetId() string {
@@ -3744,7 +3805,7 @@ type UnmanageSnapshot struct {
 
 func (x *UnmanageSnapshot) Reset() {
 	*x = UnmanageSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3756,7 +3817,7 @@ func (x *UnmanageSnapshot) String() string {
 func (*UnmanageSnapshot) ProtoMessage() {}
 
 func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3769,7 +3830,7 @@ func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshot.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UnmanageSnapshot) GetId() string {
@@ -3796,7 +3857,7 @@ type ResetSnapshotStatus struct {
 
 func (x *ResetSnapshotStatus) Reset() {
 	*x = ResetSnapshotStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3869,7 @@ func (x *ResetSnapshotStatus) String() string {
 func (*ResetSnapshotStatus) ProtoMessage() {}
 
 func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3821,7 +3882,7 @@ func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetSnapshotStatus.ProtoReflect.Descriptor instead.
 func (*ResetSnapshotStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ResetSnapshotStatus) GetId() string {
@@ -3849,7 +3910,7 @@ type AllowAccess struct {
 
 func (x *AllowAccess) Reset() {
 	*x = AllowAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3922,7 @@ func (x *AllowAccess) String() string {
 func (*AllowAccess) ProtoMessage() {}
 
 func (x *AllowAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +3935,7 @@ func (x *AllowAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccess.ProtoReflect.Descriptor instead.
 func (*AllowAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AllowAccess) GetAccessRule() *v1.AccessRule {
@@ -3904,7 +3965,7 @@ type UpdateAccess struct {
 
 func (x *UpdateAccess) Reset() {
 	*x = UpdateAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3916,7 +3977,7 @@ func (x *UpdateAccess) String() string {
 func (*UpdateAccess) ProtoMessage() {}
 
 func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3929,7 +3990,7 @@ func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccess.ProtoReflect.Descriptor instead.
 func (*UpdateAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateAccess) GetId() string {
@@ -3962,7 +4023,7 @@ type DenyAccess struct {
 
 func (x *DenyAccess) Reset() {
 	*x = DenyAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3974,7 +4035,7 @@ func (x *DenyAccess) String() string {
 func (*DenyAccess) ProtoMessage() {}
 
 func (x *DenyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +4048,7 @@ func (x *DenyAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DenyAccess.ProtoReflect.Descriptor instead.
 func (*DenyAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DenyAccess) GetId() string {
@@ -4007,7 +4068,7 @@ type CreateLock struct {
 
 func (x *CreateLock) Reset() {
 	*x = CreateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4080,7 @@ func (x *CreateLock) String() string {
 func (*CreateLock) ProtoMessage() {}
 
 func (x *CreateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4093,7 @@ func (x *CreateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLock.ProtoReflect.Descriptor instead.
 func (*CreateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CreateLock) GetLock() *v1.Lock {
@@ -4054,7 +4115,7 @@ type UpdateLock struct {
 
 func (x *UpdateLock) Reset() {
 	*x = UpdateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4127,7 @@ func (x *UpdateLock) String() string {
 func (*UpdateLock) ProtoMessage() {}
 
 func (x *UpdateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4140,7 @@ func (x *UpdateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLock.ProtoReflect.Descriptor instead.
 func (*UpdateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UpdateLock) GetId() string {
@@ -4112,7 +4173,7 @@ type DeleteLock struct {
 
 func (x *DeleteLock) Reset() {
 	*x = DeleteLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4185,7 @@ func (x *DeleteLock) String() string {
 func (*DeleteLock) ProtoMessage() {}
 
 func (x *DeleteLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4198,7 @@ func (x *DeleteLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLock.ProtoReflect.Descriptor instead.
 func (*DeleteLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeleteLock) GetId() string {
@@ -4158,7 +4219,7 @@ type PutQuota struct {
 
 func (x *PutQuota) Reset() {
 	*x = PutQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4231,7 @@ func (x *PutQuota) String() string {
 func (*PutQuota) ProtoMessage() {}
 
 func (x *PutQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4244,7 @@ func (x *PutQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutQuota.ProtoReflect.Descriptor instead.
 func (*PutQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PutQuota) GetLimits() *v1.QuotaLimits {
@@ -4211,7 +4272,7 @@ type ResetQuota struct {
 
 func (x *ResetQuota) Reset() {
 	*x = ResetQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4223,7 +4284,7 @@ func (x *ResetQuota) String() string {
 func (*ResetQuota) ProtoMessage() {}
 
 func (x *ResetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4236,7 +4297,7 @@ func (x *ResetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQuota.ProtoReflect.Descriptor instead.
 func (*ResetQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ResetQuota) GetProjectId() string {
@@ -4269,7 +4330,7 @@ type DeleteMessage struct {
 
 func (x *DeleteMessage) Reset() {
 	*x = DeleteMessage{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4342,7 @@ func (x *DeleteMessage) String() string {
 func (*DeleteMessage) ProtoMessage() {}
 
 func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4294,7 +4355,7 @@ func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessage.ProtoReflect.Descriptor instead.
 func (*DeleteMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteMessage) GetId() string {
@@ -4313,7 +4374,7 @@ type RegisterHost struct {
 
 func (x *RegisterHost) Reset() {
 	*x = RegisterHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4325,7 +4386,7 @@ func (x *RegisterHost) String() string {
 func (*RegisterHost) ProtoMessage() {}
 
 func (x *RegisterHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4338,7 +4399,7 @@ func (x *RegisterHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterHost.ProtoReflect.Descriptor instead.
 func (*RegisterHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RegisterHost) GetHost() *v1.Host {
@@ -4363,7 +4424,7 @@ type SetHostAdminState struct {
 
 func (x *SetHostAdminState) Reset() {
 	*x = SetHostAdminState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4375,7 +4436,7 @@ func (x *SetHostAdminState) String() string {
 func (*SetHostAdminState) ProtoMessage() {}
 
 func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4388,7 +4449,7 @@ func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHostAdminState.ProtoReflect.Descriptor instead.
 func (*SetHostAdminState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetHostAdminState) GetId() string {
@@ -4441,7 +4502,7 @@ type SetHostEvacuated struct {
 
 func (x *SetHostEvacuated) Reset() {
 	*x = SetHostEvacuated{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4514,7 @@ func (x *SetHostEvacuated) String() string {
 func (*SetHostEvacuated) ProtoMessage() {}
 
 func (x *SetHostEvacuated) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4466,7 +4527,7 @@ func (x *SetHostEvacuated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHostEvacuated.ProtoReflect.Descriptor instead.
 func (*SetHostEvacuated) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetHostEvacuated) GetId() string {
@@ -4508,7 +4569,7 @@ type RemoveHost struct {
 
 func (x *RemoveHost) Reset() {
 	*x = RemoveHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4520,7 +4581,7 @@ func (x *RemoveHost) String() string {
 func (*RemoveHost) ProtoMessage() {}
 
 func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4533,7 +4594,7 @@ func (x *RemoveHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
 func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RemoveHost) GetId() string {
@@ -4561,7 +4622,7 @@ type PurgeDivergentCopy struct {
 
 func (x *PurgeDivergentCopy) Reset() {
 	*x = PurgeDivergentCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4634,7 @@ func (x *PurgeDivergentCopy) String() string {
 func (*PurgeDivergentCopy) ProtoMessage() {}
 
 func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4647,7 @@ func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopy.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
@@ -4618,7 +4679,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +4691,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +4704,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *JoinToken) GetHash() string {
@@ -4727,7 +4788,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4800,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +4813,7 @@ func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinToken.ProtoReflect.Descriptor instead.
 func (*RevokeJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RevokeJoinToken) GetHash() string {
@@ -4782,7 +4843,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4794,7 +4855,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4807,7 +4868,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UserRecord) GetUser() *v1.User {
@@ -4844,7 +4905,7 @@ type PutUser struct {
 
 func (x *PutUser) Reset() {
 	*x = PutUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4917,7 @@ func (x *PutUser) String() string {
 func (*PutUser) ProtoMessage() {}
 
 func (x *PutUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4930,7 @@ func (x *PutUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUser.ProtoReflect.Descriptor instead.
 func (*PutUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PutUser) GetUser() *v1.User {
@@ -4905,7 +4966,7 @@ type RevokeUser struct {
 
 func (x *RevokeUser) Reset() {
 	*x = RevokeUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4917,7 +4978,7 @@ func (x *RevokeUser) String() string {
 func (*RevokeUser) ProtoMessage() {}
 
 func (x *RevokeUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4930,7 +4991,7 @@ func (x *RevokeUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUser.ProtoReflect.Descriptor instead.
 func (*RevokeUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RevokeUser) GetId() string {
@@ -4963,7 +5024,7 @@ type PutJoinToken struct {
 
 func (x *PutJoinToken) Reset() {
 	*x = PutJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4975,7 +5036,7 @@ func (x *PutJoinToken) String() string {
 func (*PutJoinToken) ProtoMessage() {}
 
 func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5049,7 @@ func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJoinToken.ProtoReflect.Descriptor instead.
 func (*PutJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PutJoinToken) GetToken() *JoinToken {
@@ -5009,7 +5070,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5021,7 +5082,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5034,7 +5095,7 @@ func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseJoinToken.ProtoReflect.Descriptor instead.
 func (*UseJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *UseJoinToken) GetHash() string {
@@ -5076,7 +5137,7 @@ type Transitions struct {
 
 func (x *Transitions) Reset() {
 	*x = Transitions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5088,7 +5149,7 @@ func (x *Transitions) String() string {
 func (*Transitions) ProtoMessage() {}
 
 func (x *Transitions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5101,7 +5162,7 @@ func (x *Transitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transitions.ProtoReflect.Descriptor instead.
 func (*Transitions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Transitions) GetReplicas() []*ReplicaTransition {
@@ -5188,14 +5249,16 @@ type ReplicaTransition struct {
 	// From command version 10 on: the entries of Offsite.deleted_snapshots that the replica has removed.
 	RemovedSnapshotIds []string `protobuf:"bytes,410,rep,name=removed_snapshot_ids,json=removedSnapshotIds,proto3" json:"removed_snapshot_ids,omitempty"`
 	// From command version 14 on: the new Replica.unencrypted.
-	Unencrypted   *v1.Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted,oneof" json:"unencrypted,omitempty"`
+	Unencrypted *v1.Unencrypted `protobuf:"varint,760,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted,oneof" json:"unencrypted,omitempty"`
+	// From command version 15 on: the new Replica.comparison. An empty one removes it.
+	Comparison    *v1.Comparison `protobuf:"bytes,810,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaTransition) Reset() {
 	*x = ReplicaTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5207,7 +5270,7 @@ func (x *ReplicaTransition) String() string {
 func (*ReplicaTransition) ProtoMessage() {}
 
 func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5220,7 +5283,7 @@ func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaTransition.ProtoReflect.Descriptor instead.
 func (*ReplicaTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReplicaTransition) GetId() string {
@@ -5391,6 +5454,13 @@ func (x *ReplicaTransition) GetUnencrypted() v1.Unencrypted {
 	return v1.Unencrypted(0)
 }
 
+func (x *ReplicaTransition) GetComparison() *v1.Comparison {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
 // SnapshotTransition records a host's report about one snapshot on one replica.
 type SnapshotTransition struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -5408,7 +5478,7 @@ type SnapshotTransition struct {
 
 func (x *SnapshotTransition) Reset() {
 	*x = SnapshotTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5420,7 +5490,7 @@ func (x *SnapshotTransition) String() string {
 func (*SnapshotTransition) ProtoMessage() {}
 
 func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5433,7 +5503,7 @@ func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTransition.ProtoReflect.Descriptor instead.
 func (*SnapshotTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SnapshotTransition) GetSnapshotId() string {
@@ -5500,7 +5570,7 @@ type HostTransition struct {
 
 func (x *HostTransition) Reset() {
 	*x = HostTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +5582,7 @@ func (x *HostTransition) String() string {
 func (*HostTransition) ProtoMessage() {}
 
 func (x *HostTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5525,7 +5595,7 @@ func (x *HostTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostTransition.ProtoReflect.Descriptor instead.
 func (*HostTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HostTransition) GetId() string {
@@ -5574,7 +5644,7 @@ type PurgeTransition struct {
 
 func (x *PurgeTransition) Reset() {
 	*x = PurgeTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5586,7 +5656,7 @@ func (x *PurgeTransition) String() string {
 func (*PurgeTransition) ProtoMessage() {}
 
 func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5599,7 +5669,7 @@ func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTransition.ProtoReflect.Descriptor instead.
 func (*PurgeTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PurgeTransition) GetHostId() string {
@@ -5627,7 +5697,7 @@ type RemovalTransition struct {
 
 func (x *RemovalTransition) Reset() {
 	*x = RemovalTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5639,7 +5709,7 @@ func (x *RemovalTransition) String() string {
 func (*RemovalTransition) ProtoMessage() {}
 
 func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5652,7 +5722,7 @@ func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalTransition.ProtoReflect.Descriptor instead.
 func (*RemovalTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemovalTransition) GetReplicaId() string {
@@ -5699,7 +5769,7 @@ type ShareTransition struct {
 
 func (x *ShareTransition) Reset() {
 	*x = ShareTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5711,7 +5781,7 @@ func (x *ShareTransition) String() string {
 func (*ShareTransition) ProtoMessage() {}
 
 func (x *ShareTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5724,7 +5794,7 @@ func (x *ShareTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTransition.ProtoReflect.Descriptor instead.
 func (*ShareTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ShareTransition) GetId() string {
@@ -5839,7 +5909,7 @@ type MirrorChange struct {
 
 func (x *MirrorChange) Reset() {
 	*x = MirrorChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5851,7 +5921,7 @@ func (x *MirrorChange) String() string {
 func (*MirrorChange) ProtoMessage() {}
 
 func (x *MirrorChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5864,7 +5934,7 @@ func (x *MirrorChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorChange.ProtoReflect.Descriptor instead.
 func (*MirrorChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MirrorChange) GetExpectedRevision() uint64 {
@@ -5908,7 +5978,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5920,7 +5990,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5933,7 +6003,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -5990,7 +6060,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6002,7 +6072,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6015,7 +6085,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -6046,7 +6116,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6058,7 +6128,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6071,7 +6141,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -6125,7 +6195,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6137,7 +6207,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6150,7 +6220,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -6210,7 +6280,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6222,7 +6292,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6235,7 +6305,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -6299,7 +6369,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6311,7 +6381,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6324,7 +6394,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Activate) GetShareId() string {
@@ -6381,7 +6451,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6463,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6406,7 +6476,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -6433,7 +6503,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6445,7 +6515,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6458,7 +6528,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -6484,7 +6554,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6566,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6509,7 +6579,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -6529,7 +6599,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6541,7 +6611,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6554,7 +6624,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -6580,7 +6650,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6592,7 +6662,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6605,7 +6675,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -6638,7 +6708,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6650,7 +6720,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6663,7 +6733,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -6746,7 +6816,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6758,7 +6828,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6771,7 +6841,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -7098,7 +7168,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7110,7 +7180,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7123,7 +7193,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -7151,7 +7221,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7163,7 +7233,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7176,7 +7246,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -7198,7 +7268,7 @@ type IsolationChange struct {
 
 func (x *IsolationChange) Reset() {
 	*x = IsolationChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7210,7 +7280,7 @@ func (x *IsolationChange) String() string {
 func (*IsolationChange) ProtoMessage() {}
 
 func (x *IsolationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7223,7 +7293,7 @@ func (x *IsolationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
 func (*IsolationChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *IsolationChange) GetTo() v1.OnIsolation {
@@ -7256,7 +7326,7 @@ type DeleteNetwork struct {
 
 func (x *DeleteNetwork) Reset() {
 	*x = DeleteNetwork{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7338,7 @@ func (x *DeleteNetwork) String() string {
 func (*DeleteNetwork) ProtoMessage() {}
 
 func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7351,7 @@ func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
 func (*DeleteNetwork) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeleteNetwork) GetId() string {
@@ -7313,7 +7383,7 @@ type ChangeGroup struct {
 
 func (x *ChangeGroup) Reset() {
 	*x = ChangeGroup{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7325,7 +7395,7 @@ func (x *ChangeGroup) String() string {
 func (*ChangeGroup) ProtoMessage() {}
 
 func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[80]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7338,7 +7408,7 @@ func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
 func (*ChangeGroup) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{80}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ChangeGroup) GetGroupId() string {
@@ -7410,7 +7480,7 @@ type MemberCopy struct {
 
 func (x *MemberCopy) Reset() {
 	*x = MemberCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7492,7 @@ func (x *MemberCopy) String() string {
 func (*MemberCopy) ProtoMessage() {}
 
 func (x *MemberCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[81]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7505,7 @@ func (x *MemberCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberCopy.ProtoReflect.Descriptor instead.
 func (*MemberCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{81}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *MemberCopy) GetShareId() string {
@@ -7470,7 +7540,7 @@ type SetReplicaOffsite struct {
 
 func (x *SetReplicaOffsite) Reset() {
 	*x = SetReplicaOffsite{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7482,7 +7552,7 @@ func (x *SetReplicaOffsite) String() string {
 func (*SetReplicaOffsite) ProtoMessage() {}
 
 func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[82]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7495,7 +7565,7 @@ func (x *SetReplicaOffsite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaOffsite.ProtoReflect.Descriptor instead.
 func (*SetReplicaOffsite) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{82}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SetReplicaOffsite) GetId() string {
@@ -7534,7 +7604,7 @@ type BeginRecovery struct {
 
 func (x *BeginRecovery) Reset() {
 	*x = BeginRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7546,7 +7616,7 @@ func (x *BeginRecovery) String() string {
 func (*BeginRecovery) ProtoMessage() {}
 
 func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[83]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7559,7 +7629,7 @@ func (x *BeginRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRecovery.ProtoReflect.Descriptor instead.
 func (*BeginRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{83}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BeginRecovery) GetFromReplicaId() string {
@@ -7628,7 +7698,7 @@ type FoundCopy struct {
 
 func (x *FoundCopy) Reset() {
 	*x = FoundCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7640,7 +7710,7 @@ func (x *FoundCopy) String() string {
 func (*FoundCopy) ProtoMessage() {}
 
 func (x *FoundCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[84]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7653,7 +7723,7 @@ func (x *FoundCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundCopy.ProtoReflect.Descriptor instead.
 func (*FoundCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{84}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FoundCopy) GetShare() *v1.Share {
@@ -7704,7 +7774,7 @@ type EndRecovery struct {
 
 func (x *EndRecovery) Reset() {
 	*x = EndRecovery{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[85]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7716,7 +7786,7 @@ func (x *EndRecovery) String() string {
 func (*EndRecovery) ProtoMessage() {}
 
 func (x *EndRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[85]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7729,7 +7799,7 @@ func (x *EndRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecovery.ProtoReflect.Descriptor instead.
 func (*EndRecovery) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{85}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *EndRecovery) GetShareId() string {
@@ -7766,7 +7836,7 @@ type CheckRemoval struct {
 
 func (x *CheckRemoval) Reset() {
 	*x = CheckRemoval{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[86]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7778,7 +7848,7 @@ func (x *CheckRemoval) String() string {
 func (*CheckRemoval) ProtoMessage() {}
 
 func (x *CheckRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[86]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7791,7 +7861,7 @@ func (x *CheckRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoval.ProtoReflect.Descriptor instead.
 func (*CheckRemoval) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{86}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CheckRemoval) GetChecks() map[string]*v1.RemovalCheck {
@@ -7819,7 +7889,7 @@ type PinSnapshots struct {
 
 func (x *PinSnapshots) Reset() {
 	*x = PinSnapshots{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[87]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7831,7 +7901,7 @@ func (x *PinSnapshots) String() string {
 func (*PinSnapshots) ProtoMessage() {}
 
 func (x *PinSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[87]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7844,7 +7914,7 @@ func (x *PinSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinSnapshots.ProtoReflect.Descriptor instead.
 func (*PinSnapshots) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{87}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PinSnapshots) GetReplicaId() string {
@@ -7874,7 +7944,7 @@ type QueuePromotions struct {
 
 func (x *QueuePromotions) Reset() {
 	*x = QueuePromotions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[88]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +7956,7 @@ func (x *QueuePromotions) String() string {
 func (*QueuePromotions) ProtoMessage() {}
 
 func (x *QueuePromotions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[88]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +7969,7 @@ func (x *QueuePromotions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePromotions.ProtoReflect.Descriptor instead.
 func (*QueuePromotions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{88}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *QueuePromotions) GetPromotions() map[string]*v1.QueuedPromotion {
@@ -7929,7 +7999,7 @@ type PledgingChange struct {
 
 func (x *PledgingChange) Reset() {
 	*x = PledgingChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[89]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7941,7 +8011,7 @@ func (x *PledgingChange) String() string {
 func (*PledgingChange) ProtoMessage() {}
 
 func (x *PledgingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[89]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7954,7 +8024,7 @@ func (x *PledgingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgingChange.ProtoReflect.Descriptor instead.
 func (*PledgingChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{89}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PledgingChange) GetExpectedEpoch() uint64 {
@@ -7988,7 +8058,7 @@ type StateDiscardedLosses struct {
 
 func (x *StateDiscardedLosses) Reset() {
 	*x = StateDiscardedLosses{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[90]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8070,7 @@ func (x *StateDiscardedLosses) String() string {
 func (*StateDiscardedLosses) ProtoMessage() {}
 
 func (x *StateDiscardedLosses) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[90]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8083,7 @@ func (x *StateDiscardedLosses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateDiscardedLosses.ProtoReflect.Descriptor instead.
 func (*StateDiscardedLosses) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{90}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *StateDiscardedLosses) GetId() string {
@@ -8027,7 +8097,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x13tarn/v1/types.proto\"\xa1,\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x18tarn/v1/comparison.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x13tarn/v1/types.proto\"\xe8,\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -8125,7 +8195,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\rcheck_removal\x18\xe0\x03 \x01(\v2\x1a.tarn.raft.v1.CheckRemovalH\x00R\fcheckRemoval\x12B\n" +
 	"\rpin_snapshots\x18\xe1\x03 \x01(\v2\x1a.tarn.raft.v1.PinSnapshotsH\x00R\fpinSnapshots\x12K\n" +
 	"\x10queue_promotions\x18\xe2\x03 \x01(\v2\x1d.tarn.raft.v1.QueuePromotionsH\x00R\x0fqueuePromotions\x12[\n" +
-	"\x16state_discarded_losses\x18\xbc\x05 \x01(\v2\".tarn.raft.v1.StateDiscardedLossesH\x00R\x14stateDiscardedLossesB\x06\n" +
+	"\x16state_discarded_losses\x18\xbc\x05 \x01(\v2\".tarn.raft.v1.StateDiscardedLossesH\x00R\x14stateDiscardedLosses\x12E\n" +
+	"\x0everify_replica\x18\xaa\x06 \x01(\v2\x1b.tarn.raft.v1.VerifyReplicaH\x00R\rverifyReplicaB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -8293,7 +8364,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\rdamaged_guids\x18\xc2\x03 \x03(\v2-.tarn.raft.v1.ResyncReplica.DamagedGuidsEntryR\fdamagedGuids\x1a?\n" +
 	"\x11DamagedGuidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"M\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x1f\n" +
+	"\rVerifyReplica\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"M\n" +
 	"\x12ResetReplicaStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"\x8e\x01\n" +
@@ -8426,7 +8499,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06shares\x18\x04 \x03(\v2\x1d.tarn.raft.v1.ShareTransitionR\x06shares\x120\n" +
 	"\bmessages\x18\x05 \x03(\v2\x14.tarn.v1.UserMessageR\bmessages\x125\n" +
 	"\x06purges\x18\x14 \x03(\v2\x1d.tarn.raft.v1.PurgeTransitionR\x06purges\x12<\n" +
-	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xc1\t\n" +
+	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xf7\t\n" +
 	"\x11ReplicaTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12'\n" +
@@ -8454,7 +8527,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04path\x18\x15 \x01(\tR\x04path\x127\n" +
 	"\tsynced_at\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\bsyncedAt\x121\n" +
 	"\x14removed_snapshot_ids\x18\x9a\x03 \x03(\tR\x12removedSnapshotIds\x12<\n" +
-	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedH\x03R\vunencrypted\x88\x01\x01B\x1a\n" +
+	"\vunencrypted\x18\xf8\x05 \x01(\x0e2\x14.tarn.v1.UnencryptedH\x03R\vunencrypted\x88\x01\x01\x124\n" +
+	"\n" +
+	"comparison\x18\xaa\x06 \x01(\v2\x13.tarn.v1.ComparisonR\n" +
+	"comparisonB\x1a\n" +
 	"\x18_applied_access_revisionB\x13\n" +
 	"\x11_applied_size_gibB\f\n" +
 	"\n" +
@@ -8706,7 +8782,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -8736,137 +8812,139 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*BeginPromotion)(nil),        // 25: tarn.raft.v1.BeginPromotion
 	(*CancelPromotion)(nil),       // 26: tarn.raft.v1.CancelPromotion
 	(*ResyncReplica)(nil),         // 27: tarn.raft.v1.ResyncReplica
-	(*ResetReplicaStatus)(nil),    // 28: tarn.raft.v1.ResetReplicaStatus
-	(*ResetReplicaState)(nil),     // 29: tarn.raft.v1.ResetReplicaState
-	(*CreateSnapshot)(nil),        // 30: tarn.raft.v1.CreateSnapshot
-	(*UpdateSnapshot)(nil),        // 31: tarn.raft.v1.UpdateSnapshot
-	(*DeleteSnapshot)(nil),        // 32: tarn.raft.v1.DeleteSnapshot
-	(*UnmanageSnapshot)(nil),      // 33: tarn.raft.v1.UnmanageSnapshot
-	(*ResetSnapshotStatus)(nil),   // 34: tarn.raft.v1.ResetSnapshotStatus
-	(*AllowAccess)(nil),           // 35: tarn.raft.v1.AllowAccess
-	(*UpdateAccess)(nil),          // 36: tarn.raft.v1.UpdateAccess
-	(*DenyAccess)(nil),            // 37: tarn.raft.v1.DenyAccess
-	(*CreateLock)(nil),            // 38: tarn.raft.v1.CreateLock
-	(*UpdateLock)(nil),            // 39: tarn.raft.v1.UpdateLock
-	(*DeleteLock)(nil),            // 40: tarn.raft.v1.DeleteLock
-	(*PutQuota)(nil),              // 41: tarn.raft.v1.PutQuota
-	(*ResetQuota)(nil),            // 42: tarn.raft.v1.ResetQuota
-	(*DeleteMessage)(nil),         // 43: tarn.raft.v1.DeleteMessage
-	(*RegisterHost)(nil),          // 44: tarn.raft.v1.RegisterHost
-	(*SetHostAdminState)(nil),     // 45: tarn.raft.v1.SetHostAdminState
-	(*SetHostEvacuated)(nil),      // 46: tarn.raft.v1.SetHostEvacuated
-	(*RemoveHost)(nil),            // 47: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 48: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 49: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 50: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 51: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 52: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 53: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 54: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 55: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 56: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 57: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 58: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 59: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 60: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 61: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 62: tarn.raft.v1.ShareTransition
-	(*MirrorChange)(nil),          // 63: tarn.raft.v1.MirrorChange
-	(*FoundEpochs)(nil),           // 64: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 65: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 66: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 67: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 68: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 69: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 70: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 71: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 72: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 73: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 74: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 75: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 76: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 77: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 78: tarn.raft.v1.PurgeUnknownReplica
-	(*IsolationChange)(nil),       // 79: tarn.raft.v1.IsolationChange
-	(*DeleteNetwork)(nil),         // 80: tarn.raft.v1.DeleteNetwork
-	(*ChangeGroup)(nil),           // 81: tarn.raft.v1.ChangeGroup
-	(*MemberCopy)(nil),            // 82: tarn.raft.v1.MemberCopy
-	(*SetReplicaOffsite)(nil),     // 83: tarn.raft.v1.SetReplicaOffsite
-	(*BeginRecovery)(nil),         // 84: tarn.raft.v1.BeginRecovery
-	(*FoundCopy)(nil),             // 85: tarn.raft.v1.FoundCopy
-	(*EndRecovery)(nil),           // 86: tarn.raft.v1.EndRecovery
-	(*CheckRemoval)(nil),          // 87: tarn.raft.v1.CheckRemoval
-	(*PinSnapshots)(nil),          // 88: tarn.raft.v1.PinSnapshots
-	(*QueuePromotions)(nil),       // 89: tarn.raft.v1.QueuePromotions
-	(*PledgingChange)(nil),        // 90: tarn.raft.v1.PledgingChange
-	(*StateDiscardedLosses)(nil),  // 91: tarn.raft.v1.StateDiscardedLosses
-	nil,                           // 92: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 93: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 94: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 95: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	nil,                           // 96: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	nil,                           // 97: tarn.raft.v1.ChangeGroup.RenamedEntry
-	nil,                           // 98: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	nil,                           // 99: tarn.raft.v1.BeginRecovery.EpochsEntry
-	nil,                           // 100: tarn.raft.v1.EndRecovery.HeadsEntry
-	nil,                           // 101: tarn.raft.v1.CheckRemoval.ChecksEntry
-	nil,                           // 102: tarn.raft.v1.QueuePromotions.PromotionsEntry
-	(*timestamppb.Timestamp)(nil), // 103: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 104: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 105: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 106: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 107: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 108: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 109: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 110: tarn.v1.Share
-	(*v1.Replica)(nil),            // 111: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 112: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 113: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 114: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 115: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 116: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 117: tarn.v1.User
-	(*v1.Lock)(nil),               // 118: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 119: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 120: tarn.v1.QuotaExceeded
-	(v1.RefusalReason)(0),         // 121: tarn.v1.RefusalReason
-	(*v1.ShareOrigin)(nil),        // 122: tarn.v1.ShareOrigin
-	(*durationpb.Duration)(nil),   // 123: google.protobuf.Duration
-	(v1.Status)(0),                // 124: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 125: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 126: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 127: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 128: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 129: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 130: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 131: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 132: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 133: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 134: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 135: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 136: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 137: tarn.v1.DivergentCopy
-	(v1.Unencrypted)(0),           // 138: tarn.v1.Unencrypted
-	(v1.HostState)(0),             // 139: tarn.v1.HostState
-	(*v1.PoolIntegrity)(nil),      // 140: tarn.v1.PoolIntegrity
-	(*v1.UnknownReplica)(nil),     // 141: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 142: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 143: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 144: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 145: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 146: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 147: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 148: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 149: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 150: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 151: tarn.v1.RecoveryGoal
-	(*v1.Pin)(nil),                // 152: tarn.v1.Pin
-	(*v1.Pledging)(nil),           // 153: tarn.v1.Pledging
-	(*v1.RemovalCheck)(nil),       // 154: tarn.v1.RemovalCheck
-	(*v1.QueuedPromotion)(nil),    // 155: tarn.v1.QueuedPromotion
+	(*VerifyReplica)(nil),         // 28: tarn.raft.v1.VerifyReplica
+	(*ResetReplicaStatus)(nil),    // 29: tarn.raft.v1.ResetReplicaStatus
+	(*ResetReplicaState)(nil),     // 30: tarn.raft.v1.ResetReplicaState
+	(*CreateSnapshot)(nil),        // 31: tarn.raft.v1.CreateSnapshot
+	(*UpdateSnapshot)(nil),        // 32: tarn.raft.v1.UpdateSnapshot
+	(*DeleteSnapshot)(nil),        // 33: tarn.raft.v1.DeleteSnapshot
+	(*UnmanageSnapshot)(nil),      // 34: tarn.raft.v1.UnmanageSnapshot
+	(*ResetSnapshotStatus)(nil),   // 35: tarn.raft.v1.ResetSnapshotStatus
+	(*AllowAccess)(nil),           // 36: tarn.raft.v1.AllowAccess
+	(*UpdateAccess)(nil),          // 37: tarn.raft.v1.UpdateAccess
+	(*DenyAccess)(nil),            // 38: tarn.raft.v1.DenyAccess
+	(*CreateLock)(nil),            // 39: tarn.raft.v1.CreateLock
+	(*UpdateLock)(nil),            // 40: tarn.raft.v1.UpdateLock
+	(*DeleteLock)(nil),            // 41: tarn.raft.v1.DeleteLock
+	(*PutQuota)(nil),              // 42: tarn.raft.v1.PutQuota
+	(*ResetQuota)(nil),            // 43: tarn.raft.v1.ResetQuota
+	(*DeleteMessage)(nil),         // 44: tarn.raft.v1.DeleteMessage
+	(*RegisterHost)(nil),          // 45: tarn.raft.v1.RegisterHost
+	(*SetHostAdminState)(nil),     // 46: tarn.raft.v1.SetHostAdminState
+	(*SetHostEvacuated)(nil),      // 47: tarn.raft.v1.SetHostEvacuated
+	(*RemoveHost)(nil),            // 48: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 49: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 50: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 51: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 52: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 53: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 54: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 55: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 56: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 57: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 58: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 59: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 60: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 61: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 62: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 63: tarn.raft.v1.ShareTransition
+	(*MirrorChange)(nil),          // 64: tarn.raft.v1.MirrorChange
+	(*FoundEpochs)(nil),           // 65: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 66: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 67: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 68: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 69: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 70: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 71: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 72: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 73: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 74: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 75: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 76: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 77: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 78: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 79: tarn.raft.v1.PurgeUnknownReplica
+	(*IsolationChange)(nil),       // 80: tarn.raft.v1.IsolationChange
+	(*DeleteNetwork)(nil),         // 81: tarn.raft.v1.DeleteNetwork
+	(*ChangeGroup)(nil),           // 82: tarn.raft.v1.ChangeGroup
+	(*MemberCopy)(nil),            // 83: tarn.raft.v1.MemberCopy
+	(*SetReplicaOffsite)(nil),     // 84: tarn.raft.v1.SetReplicaOffsite
+	(*BeginRecovery)(nil),         // 85: tarn.raft.v1.BeginRecovery
+	(*FoundCopy)(nil),             // 86: tarn.raft.v1.FoundCopy
+	(*EndRecovery)(nil),           // 87: tarn.raft.v1.EndRecovery
+	(*CheckRemoval)(nil),          // 88: tarn.raft.v1.CheckRemoval
+	(*PinSnapshots)(nil),          // 89: tarn.raft.v1.PinSnapshots
+	(*QueuePromotions)(nil),       // 90: tarn.raft.v1.QueuePromotions
+	(*PledgingChange)(nil),        // 91: tarn.raft.v1.PledgingChange
+	(*StateDiscardedLosses)(nil),  // 92: tarn.raft.v1.StateDiscardedLosses
+	nil,                           // 93: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 94: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 95: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 96: tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	nil,                           // 97: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 98: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 99: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	nil,                           // 100: tarn.raft.v1.BeginRecovery.EpochsEntry
+	nil,                           // 101: tarn.raft.v1.EndRecovery.HeadsEntry
+	nil,                           // 102: tarn.raft.v1.CheckRemoval.ChecksEntry
+	nil,                           // 103: tarn.raft.v1.QueuePromotions.PromotionsEntry
+	(*timestamppb.Timestamp)(nil), // 104: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 105: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 106: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 107: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 108: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 109: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 110: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 111: tarn.v1.Share
+	(*v1.Replica)(nil),            // 112: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 113: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 114: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 115: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 116: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 117: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 118: tarn.v1.User
+	(*v1.Lock)(nil),               // 119: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 120: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 121: tarn.v1.QuotaExceeded
+	(v1.RefusalReason)(0),         // 122: tarn.v1.RefusalReason
+	(*v1.ShareOrigin)(nil),        // 123: tarn.v1.ShareOrigin
+	(*durationpb.Duration)(nil),   // 124: google.protobuf.Duration
+	(v1.Status)(0),                // 125: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 126: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 127: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 128: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 129: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 130: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 131: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 132: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 133: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 134: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 135: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 136: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 137: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 138: tarn.v1.DivergentCopy
+	(v1.Unencrypted)(0),           // 139: tarn.v1.Unencrypted
+	(*v1.Comparison)(nil),         // 140: tarn.v1.Comparison
+	(v1.HostState)(0),             // 141: tarn.v1.HostState
+	(*v1.PoolIntegrity)(nil),      // 142: tarn.v1.PoolIntegrity
+	(*v1.UnknownReplica)(nil),     // 143: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 144: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 145: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 146: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 147: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 148: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 149: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 150: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 151: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 152: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 153: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 154: tarn.v1.Pin
+	(*v1.Pledging)(nil),           // 155: tarn.v1.Pledging
+	(*v1.RemovalCheck)(nil),       // 156: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 157: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	103, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	104, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -8882,213 +8960,215 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	24,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
 	26,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
 	27,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
-	28,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
-	29,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
-	30,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
-	31,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
-	32,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
-	34,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
-	35,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
-	36,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
-	37,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
-	41,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
-	42,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
-	43,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
-	44,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
-	45,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	47,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	54,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	55,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	29,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
+	30,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
+	31,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
+	32,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
+	33,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
+	35,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
+	36,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
+	37,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
+	38,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
+	42,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
+	43,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
+	44,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
+	45,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
+	46,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
+	48,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	55,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	56,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
 	23,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
 	16,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
-	33,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	56,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	34,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
+	57,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
 	25,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
-	66,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	67,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	68,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	69,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	71,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	72,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	48,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	78,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	73,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	52,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	53,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	65,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	74,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	70,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	67,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	68,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	69,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	70,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	72,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	73,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	49,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	79,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	74,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	53,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	54,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	66,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	75,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	71,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
 	10,  // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	50,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	51,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
 	12,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
 	13,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
 	14,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
-	38,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
-	39,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
-	40,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	104, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	105, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
-	80,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
-	80,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	106, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	107, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	108, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	39,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
+	40,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
+	41,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
+	105, // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	106, // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	81,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	81,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	107, // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	108, // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	109, // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
-	81,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
-	83,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
-	84,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
-	86,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
+	82,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
+	84,  // 69: tarn.raft.v1.Command.set_replica_offsite:type_name -> tarn.raft.v1.SetReplicaOffsite
+	85,  // 70: tarn.raft.v1.Command.begin_recovery:type_name -> tarn.raft.v1.BeginRecovery
+	87,  // 71: tarn.raft.v1.Command.end_recovery:type_name -> tarn.raft.v1.EndRecovery
 	21,  // 72: tarn.raft.v1.Command.end_host_shares:type_name -> tarn.raft.v1.EndHostShares
-	46,  // 73: tarn.raft.v1.Command.set_host_evacuated:type_name -> tarn.raft.v1.SetHostEvacuated
-	87,  // 74: tarn.raft.v1.Command.check_removal:type_name -> tarn.raft.v1.CheckRemoval
-	88,  // 75: tarn.raft.v1.Command.pin_snapshots:type_name -> tarn.raft.v1.PinSnapshots
-	89,  // 76: tarn.raft.v1.Command.queue_promotions:type_name -> tarn.raft.v1.QueuePromotions
-	91,  // 77: tarn.raft.v1.Command.state_discarded_losses:type_name -> tarn.raft.v1.StateDiscardedLosses
-	103, // 78: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 79: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	109, // 80: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	110, // 81: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	111, // 82: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	112, // 83: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	113, // 84: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	114, // 85: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	115, // 86: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	116, // 87: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	117, // 88: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	118, // 89: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	119, // 90: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	104, // 91: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	105, // 92: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	120, // 93: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	121, // 94: tarn.raft.v1.Refusal.reason:type_name -> tarn.v1.RefusalReason
-	109, // 95: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	110, // 96: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	111, // 97: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	122, // 98: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
-	92,  // 99: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	110, // 100: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	123, // 101: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	103, // 102: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	14,  // 103: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
-	124, // 104: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	111, // 105: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	93,  // 106: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	111, // 107: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	94,  // 108: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	125, // 109: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	126, // 110: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	123, // 111: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	123, // 112: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	95,  // 113: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
-	124, // 114: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	127, // 115: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	123, // 116: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	112, // 117: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	96,  // 118: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	128, // 119: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	124, // 120: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	113, // 121: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	118, // 122: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	129, // 123: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	128, // 124: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	118, // 125: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	130, // 126: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	114, // 127: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	115, // 128: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	131, // 129: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	132, // 130: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	116, // 131: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	103, // 132: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	103, // 133: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	117, // 134: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	117, // 135: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	49,  // 136: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	57,  // 137: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	58,  // 138: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	59,  // 139: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	62,  // 140: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	133, // 141: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	60,  // 142: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	61,  // 143: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	124, // 144: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	127, // 145: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	134, // 146: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	135, // 147: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	103, // 148: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	136, // 149: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	137, // 150: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	103, // 151: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	103, // 152: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
-	138, // 153: tarn.raft.v1.ReplicaTransition.unencrypted:type_name -> tarn.v1.Unencrypted
-	124, // 154: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	103, // 155: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	139, // 156: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	139, // 157: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	103, // 158: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	140, // 159: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
-	124, // 160: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	64,  // 161: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	79,  // 162: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	63,  // 163: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	90,  // 164: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
-	0,   // 165: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	141, // 166: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	103, // 167: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	103, // 168: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	142, // 169: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	143, // 170: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	133, // 171: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	69,  // 172: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	123, // 173: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	103, // 174: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	123, // 175: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	109, // 176: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	110, // 177: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	111, // 178: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	112, // 179: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	144, // 180: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	113, // 181: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	114, // 182: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	133, // 183: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	115, // 184: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	49,  // 185: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	145, // 186: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	51,  // 187: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 188: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	77,  // 189: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	116, // 190: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	118, // 191: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	106, // 192: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	108, // 193: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	104, // 194: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	105, // 195: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	145, // 196: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	146, // 197: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	116, // 198: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	147, // 199: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	148, // 200: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	97,  // 201: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	82,  // 202: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	98,  // 203: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	149, // 204: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	150, // 205: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	99,  // 206: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	85,  // 207: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	110, // 208: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	111, // 209: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	151, // 210: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	100, // 211: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	101, // 212: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
-	152, // 213: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
-	102, // 214: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
-	153, // 215: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
-	154, // 216: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
-	155, // 217: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
-	218, // [218:218] is the sub-list for method output_type
-	218, // [218:218] is the sub-list for method input_type
-	218, // [218:218] is the sub-list for extension type_name
-	218, // [218:218] is the sub-list for extension extendee
-	0,   // [0:218] is the sub-list for field type_name
+	47,  // 73: tarn.raft.v1.Command.set_host_evacuated:type_name -> tarn.raft.v1.SetHostEvacuated
+	88,  // 74: tarn.raft.v1.Command.check_removal:type_name -> tarn.raft.v1.CheckRemoval
+	89,  // 75: tarn.raft.v1.Command.pin_snapshots:type_name -> tarn.raft.v1.PinSnapshots
+	90,  // 76: tarn.raft.v1.Command.queue_promotions:type_name -> tarn.raft.v1.QueuePromotions
+	92,  // 77: tarn.raft.v1.Command.state_discarded_losses:type_name -> tarn.raft.v1.StateDiscardedLosses
+	28,  // 78: tarn.raft.v1.Command.verify_replica:type_name -> tarn.raft.v1.VerifyReplica
+	104, // 79: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 80: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	110, // 81: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	111, // 82: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	112, // 83: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	113, // 84: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	114, // 85: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	115, // 86: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	116, // 87: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	117, // 88: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	118, // 89: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	119, // 90: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	120, // 91: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	105, // 92: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	106, // 93: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	121, // 94: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	122, // 95: tarn.raft.v1.Refusal.reason:type_name -> tarn.v1.RefusalReason
+	110, // 96: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	111, // 97: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	112, // 98: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	123, // 99: tarn.raft.v1.CreateShare.member_origins:type_name -> tarn.v1.ShareOrigin
+	93,  // 100: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	111, // 101: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	124, // 102: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	104, // 103: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	14,  // 104: tarn.raft.v1.RevertShare.members:type_name -> tarn.raft.v1.RevertShare
+	125, // 105: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	112, // 106: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	94,  // 107: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	112, // 108: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	95,  // 109: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	126, // 110: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	127, // 111: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	124, // 112: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	124, // 113: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	96,  // 114: tarn.raft.v1.ResyncReplica.damaged_guids:type_name -> tarn.raft.v1.ResyncReplica.DamagedGuidsEntry
+	125, // 115: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	128, // 116: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	124, // 117: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	113, // 118: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	97,  // 119: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	129, // 120: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	125, // 121: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	114, // 122: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	119, // 123: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	130, // 124: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	129, // 125: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	119, // 126: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	131, // 127: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	115, // 128: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	116, // 129: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	132, // 130: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	133, // 131: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	117, // 132: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	104, // 133: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	104, // 134: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	118, // 135: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	118, // 136: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	50,  // 137: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	58,  // 138: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	59,  // 139: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	60,  // 140: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	63,  // 141: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	134, // 142: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	61,  // 143: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	62,  // 144: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	125, // 145: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	128, // 146: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	135, // 147: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	136, // 148: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	104, // 149: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	137, // 150: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	138, // 151: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	104, // 152: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	104, // 153: tarn.raft.v1.ReplicaTransition.synced_at:type_name -> google.protobuf.Timestamp
+	139, // 154: tarn.raft.v1.ReplicaTransition.unencrypted:type_name -> tarn.v1.Unencrypted
+	140, // 155: tarn.raft.v1.ReplicaTransition.comparison:type_name -> tarn.v1.Comparison
+	125, // 156: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	104, // 157: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	141, // 158: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	141, // 159: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	104, // 160: tarn.raft.v1.HostTransition.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	142, // 161: tarn.raft.v1.HostTransition.integrity:type_name -> tarn.v1.PoolIntegrity
+	125, // 162: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	65,  // 163: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	80,  // 164: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	64,  // 165: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	91,  // 166: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
+	0,   // 167: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	143, // 168: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	104, // 169: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	104, // 170: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	144, // 171: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	145, // 172: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	134, // 173: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	70,  // 174: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	124, // 175: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	104, // 176: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	124, // 177: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	110, // 178: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	111, // 179: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	112, // 180: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	113, // 181: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	146, // 182: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	114, // 183: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	115, // 184: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	134, // 185: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	116, // 186: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	50,  // 187: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	147, // 188: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	52,  // 189: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 190: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	78,  // 191: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	117, // 192: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	119, // 193: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	107, // 194: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	109, // 195: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	105, // 196: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	106, // 197: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	147, // 198: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	148, // 199: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	117, // 200: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	149, // 201: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	150, // 202: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	98,  // 203: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	83,  // 204: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	99,  // 205: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	151, // 206: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	152, // 207: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	100, // 208: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	86,  // 209: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	111, // 210: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	112, // 211: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	153, // 212: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	101, // 213: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	102, // 214: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	154, // 215: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	103, // 216: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	155, // 217: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
+	156, // 218: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	157, // 219: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	220, // [220:220] is the sub-list for method output_type
+	220, // [220:220] is the sub-list for method input_type
+	220, // [220:220] is the sub-list for extension type_name
+	220, // [220:220] is the sub-list for extension extendee
+	0,   // [0:220] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -9173,6 +9253,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_PinSnapshots)(nil),
 		(*Command_QueuePromotions)(nil),
 		(*Command_StateDiscardedLosses)(nil),
+		(*Command_VerifyReplica)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -9190,10 +9271,10 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_ShareNetwork)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[30].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[38].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[56].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[75].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[31].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[39].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[57].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[76].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -9221,7 +9302,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   102,
+			NumMessages:   103,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -219,6 +219,12 @@ const (
 	// ReplicaServiceMendReplicaProcedure is the fully-qualified name of the ReplicaService's
 	// MendReplica RPC.
 	ReplicaServiceMendReplicaProcedure = "/tarn.v1.ReplicaService/MendReplica"
+	// ReplicaServiceVerifyReplicaProcedure is the fully-qualified name of the ReplicaService's
+	// VerifyReplica RPC.
+	ReplicaServiceVerifyReplicaProcedure = "/tarn.v1.ReplicaService/VerifyReplica"
+	// ReplicaServiceGetVerificationProcedure is the fully-qualified name of the ReplicaService's
+	// GetVerification RPC.
+	ReplicaServiceGetVerificationProcedure = "/tarn.v1.ReplicaService/GetVerification"
 	// ReplicaServiceCheckRecoveryProcedure is the fully-qualified name of the ReplicaService's
 	// CheckRecovery RPC.
 	ReplicaServiceCheckRecoveryProcedure = "/tarn.v1.ReplicaService/CheckRecovery"
@@ -1602,6 +1608,11 @@ type ReplicaServiceClient interface {
 	// Puts the damaged datasets of a copy aside with their history, and has them sent anew. Done when GetReplica
 	// shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error)
+	// Operators only. Orders a copy, and those of its members, to be compared with the active replica. An order that has not been
+	// answered yet stays. Done when GetVerification shows no part as pending.
+	VerifyReplica(context.Context, *v1.VerifyReplicaRequest) (*v1.Replica, error)
+	// Operators only. Returns the progress and the results of a copy's comparisons.
+	GetVerification(context.Context, *v1.GetVerificationRequest) (*v1.Verification, error)
 	// Compares the datasets of a host with the rows of a recovery that has ended.
 	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
 	// Lists the paths at which clients mount one replica.
@@ -1781,6 +1792,18 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("MendReplica")),
 			connect.WithClientOptions(opts...),
 		),
+		verifyReplica: connect.NewClient[v1.VerifyReplicaRequest, v1.Replica](
+			httpClient,
+			baseURL+ReplicaServiceVerifyReplicaProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("VerifyReplica")),
+			connect.WithClientOptions(opts...),
+		),
+		getVerification: connect.NewClient[v1.GetVerificationRequest, v1.Verification](
+			httpClient,
+			baseURL+ReplicaServiceGetVerificationProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("GetVerification")),
+			connect.WithClientOptions(opts...),
+		),
 		checkRecovery: connect.NewClient[v1.CheckRecoveryRequest, v1.CheckRecoveryResponse](
 			httpClient,
 			baseURL+ReplicaServiceCheckRecoveryProcedure,
@@ -1864,6 +1887,8 @@ type replicaServiceClient struct {
 	recoverReplica             *connect.Client[v1.RecoverReplicaRequest, v1.Replica]
 	recoverShares              *connect.Client[v1.RecoverSharesRequest, v1.Recovery]
 	mendReplica                *connect.Client[v1.MendReplicaRequest, v1.MendReplicaResponse]
+	verifyReplica              *connect.Client[v1.VerifyReplicaRequest, v1.Replica]
+	getVerification            *connect.Client[v1.GetVerificationRequest, v1.Verification]
 	checkRecovery              *connect.Client[v1.CheckRecoveryRequest, v1.CheckRecoveryResponse]
 	listReplicaExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	listDivergentCopies        *connect.Client[v1.ListDivergentCopiesRequest, v1.ListDivergentCopiesResponse]
@@ -2091,6 +2116,24 @@ func (c *replicaServiceClient) MendReplica(ctx context.Context, req *v1.MendRepl
 	return nil, err
 }
 
+// VerifyReplica calls tarn.v1.ReplicaService.VerifyReplica.
+func (c *replicaServiceClient) VerifyReplica(ctx context.Context, req *v1.VerifyReplicaRequest) (*v1.Replica, error) {
+	response, err := c.verifyReplica.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetVerification calls tarn.v1.ReplicaService.GetVerification.
+func (c *replicaServiceClient) GetVerification(ctx context.Context, req *v1.GetVerificationRequest) (*v1.Verification, error) {
+	response, err := c.getVerification.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // CheckRecovery calls tarn.v1.ReplicaService.CheckRecovery.
 func (c *replicaServiceClient) CheckRecovery(ctx context.Context, req *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error) {
 	response, err := c.checkRecovery.CallUnary(ctx, connect.NewRequest(req))
@@ -2238,6 +2281,11 @@ type ReplicaServiceHandler interface {
 	// Puts the damaged datasets of a copy aside with their history, and has them sent anew. Done when GetReplica
 	// shows STATUS_AVAILABLE and REPLICA_STATE_IN_SYNC.
 	MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error)
+	// Operators only. Orders a copy, and those of its members, to be compared with the active replica. An order that has not been
+	// answered yet stays. Done when GetVerification shows no part as pending.
+	VerifyReplica(context.Context, *v1.VerifyReplicaRequest) (*v1.Replica, error)
+	// Operators only. Returns the progress and the results of a copy's comparisons.
+	GetVerification(context.Context, *v1.GetVerificationRequest) (*v1.Verification, error)
 	// Compares the datasets of a host with the rows of a recovery that has ended.
 	CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error)
 	// Lists the paths at which clients mount one replica.
@@ -2413,6 +2461,18 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		connect.WithSchema(replicaServiceMethods.ByName("MendReplica")),
 		connect.WithHandlerOptions(opts...),
 	)
+	replicaServiceVerifyReplicaHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceVerifyReplicaProcedure,
+		svc.VerifyReplica,
+		connect.WithSchema(replicaServiceMethods.ByName("VerifyReplica")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServiceGetVerificationHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceGetVerificationProcedure,
+		svc.GetVerification,
+		connect.WithSchema(replicaServiceMethods.ByName("GetVerification")),
+		connect.WithHandlerOptions(opts...),
+	)
 	replicaServiceCheckRecoveryHandler := connect.NewUnaryHandlerSimple(
 		ReplicaServiceCheckRecoveryProcedure,
 		svc.CheckRecovery,
@@ -2517,6 +2577,10 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceRecoverSharesHandler.ServeHTTP(w, r)
 		case ReplicaServiceMendReplicaProcedure:
 			replicaServiceMendReplicaHandler.ServeHTTP(w, r)
+		case ReplicaServiceVerifyReplicaProcedure:
+			replicaServiceVerifyReplicaHandler.ServeHTTP(w, r)
+		case ReplicaServiceGetVerificationProcedure:
+			replicaServiceGetVerificationHandler.ServeHTTP(w, r)
 		case ReplicaServiceCheckRecoveryProcedure:
 			replicaServiceCheckRecoveryHandler.ServeHTTP(w, r)
 		case ReplicaServiceListReplicaExportLocationsProcedure:
@@ -2638,6 +2702,14 @@ func (UnimplementedReplicaServiceHandler) RecoverShares(context.Context, *v1.Rec
 
 func (UnimplementedReplicaServiceHandler) MendReplica(context.Context, *v1.MendReplicaRequest) (*v1.MendReplicaResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.MendReplica is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) VerifyReplica(context.Context, *v1.VerifyReplicaRequest) (*v1.Replica, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.VerifyReplica is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) GetVerification(context.Context, *v1.GetVerificationRequest) (*v1.Verification, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.GetVerification is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) CheckRecovery(context.Context, *v1.CheckRecoveryRequest) (*v1.CheckRecoveryResponse, error) {

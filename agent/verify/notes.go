@@ -1,0 +1,104 @@
+package verify
+
+import (
+	"cmp"
+	"encoding/json"
+	"time"
+
+	"tarn/zfs"
+)
+
+// Notes are what a dataset knows about the fault that zfs.Blocks describes. They keep up one rule: a copy that is not in doubt
+// has no larger blocks than its source, and one that is not Mixed has the same. So a promotion needs comparisons only if the
+// new owner is Mixed, or does not know.
+type Notes struct {
+	zfs.Blocks
+	// Known means that Blocks covers all files: each of their streams was watched, or they were compared.
+	Known bool `json:"known,omitempty"`
+	// Former is set on a former owner until it hears from its source, which has watched its files arrive.
+	Former bool `json:"former,omitempty"`
+	// Unsure is the last epoch whose owner may have had smaller blocks than a copy, or 0.
+	Unsure uint64 `json:"unsure,omitempty"`
+	// Doubt is the createtxg of the last snapshot that arrived before increments which may spoil files, or 0.
+	Doubt uint64 `json:"doubt,omitempty"`
+
+	// Since is when the copy first heard from a source that can compare. New means that this was its first transfer.
+	Since time.Time `json:"since,omitzero"`
+	New   bool      `json:"new,omitempty"`
+}
+
+// Source is the part of its Notes that a source tells with each step.
+type Source struct {
+	Smallest uint32 `json:"smallest,omitempty"`
+	Known    bool   `json:"known,omitempty"`
+	Unsure   uint64 `json:"unsure,omitempty"`
+}
+
+// ParseNotes reads the result of String. Any other text gives the Notes of a dataset that knows nothing.
+func ParseNotes(text string) (n Notes) {
+	if json.Unmarshal([]byte(text), &n) != nil {
+		return Notes{}
+	}
+	return n
+}
+
+// String returns the value of naming.MarkBlocks.
+func (n Notes) String() string {
+	text, _ := json.Marshal(n) // numbers and a time
+	return string(text)
+}
+
+// AsSource returns what the dataset tells its copies.
+func (n Notes) AsSource() Source { return Source{n.Smallest, n.Known, n.Unsure} }
+
+// Filled returns the notes of a dataset that is about to get a full stream.
+func Filled(from Source, now time.Time) Notes {
+	return Notes{Known: true, Unsure: from.Unsure, Since: second(now), New: true}
+}
+
+// second returns a time that is the same after String and ParseNotes.
+func second(t time.Time) time.Time { return t.Truncate(time.Second).UTC() }
+
+// Hearing returns the notes of a copy after it has heard from its source, and before it receives on top of the snapshot with
+// the createtxg head. first means that it has never followed.
+func (n Notes) Hearing(from Source, head uint64, first bool, now time.Time) Notes {
+	if n.Since.IsZero() {
+		n.Since, n.New = second(now), first
+	}
+	if n.Former {
+		n.Blocks, n.Known, n.Former = n.With(zfs.Blocks{Smallest: from.Smallest}), from.Known, false
+	}
+	if n.Unsure != from.Unsure {
+		n.Unsure = from.Unsure
+		return n.Doubting(head)
+	}
+	return n
+}
+
+// Doubting returns the notes of a copy whose increments after the createtxg head may spoil it.
+func (n Notes) Doubting(head uint64) Notes {
+	n.Doubt = cmp.Or(n.Doubt, head, 1)
+	return n
+}
+
+// Compared returns the notes after a comparison that found the copy equal. recordSize is that of the share.
+func (n Notes) Compared(found zfs.Blocks, recordSize uint32) Notes {
+	n.Blocks = n.With(found)
+	// The increments since the compared snapshot were watched without knowing of its blocks.
+	n.Mixed = n.Mixed || !n.Known && n.Outgrown(recordSize)
+	n.Known, n.Doubt = true, 0
+	return n
+}
+
+// Promoted returns the notes of a copy that becomes the owner. suspect means that something else speaks against its blocks.
+func (n Notes) Promoted(epoch uint64, suspect bool) Notes {
+	if suspect || !n.Known || n.Mixed || n.Doubt != 0 {
+		n.Unsure = epoch
+	}
+	return Notes{Blocks: zfs.Blocks{Smallest: n.Smallest}, Known: n.Known, Unsure: n.Unsure}
+}
+
+// Demoted returns the notes of an owner that becomes a copy. It has not watched the files that were written to it.
+func (n Notes) Demoted() Notes {
+	return Notes{Blocks: n.Blocks, Former: true, Unsure: n.Unsure}
+}
