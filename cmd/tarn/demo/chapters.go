@@ -285,3 +285,11 @@ func (s *story) promote(ctx context.Context) error {
 	}
 	return s.nfsAfterPromotion(ctx)
 }
+
+func (s *story) verify(ctx context.Context) error {
+	s.title("tarn proves that the copy equals the share. It also does so by itself, every 90 days.")
+	if err := s.tarn(ctx, typed, "replica", "verify", shareName); err != nil {
+		return err
+	}
+	return s.check(strings.Contains(s.last, "is equal"), "both hosts have read all files, and their digests are equal")
+}

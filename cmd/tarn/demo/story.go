@@ -100,7 +100,7 @@ func (s *story) open(ctx context.Context) error {
 func (s *story) tell(ctx context.Context) error {
 	for _, chapter := range []func(context.Context) error{
 		s.lookAround, s.createShare, s.writeFiles, s.addReplica, s.goBack, s.takeSnapshot, s.useNFS, s.watchLag,
-		s.promote, s.loseLeader, s.loseAgent, s.failOver, s.scrape, s.deleteAll, s.stop,
+		s.promote, s.verify, s.loseLeader, s.loseAgent, s.failOver, s.scrape, s.deleteAll, s.stop,
 	} {
 		if err := chapter(ctx); err != nil {
 			return err
