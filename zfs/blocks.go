@@ -12,14 +12,19 @@ type Blocks struct {
 	Smallest uint32 `json:"smallest,omitempty"`
 	// Mixed means that a file may have smaller blocks than in another copy of the same snapshot.
 	Mixed bool `json:"mixed,omitempty"`
+	// Large means that a stream has announced blocks above DefaultRecordSize. A dataset that has any refuses all other streams.
+	Large bool `json:"large,omitempty"`
 }
+
+// DefaultRecordSize is also the largest block size without the feature large_blocks.
+const DefaultRecordSize = 128 << 10
 
 // With returns what is known once other is known, too.
 func (b Blocks) With(other Blocks) Blocks {
 	if b.Smallest == 0 || other.Smallest != 0 && other.Smallest < b.Smallest {
 		b.Smallest = other.Smallest
 	}
-	b.Mixed = b.Mixed || other.Mixed
+	b.Mixed, b.Large = b.Mixed || other.Mixed, b.Large || other.Large
 	return b
 }
 
@@ -28,9 +33,9 @@ func (b Blocks) Outgrown(size uint32) bool { return b.Smallest != 0 && size > b.
 
 // blockWatch learns Blocks from the records of a stream, on its way into zfs receive. A nil blockWatch watches nothing.
 type blockWatch struct {
-	known       Blocks
-	learned     func(Blocks) error
-	incremental bool
+	known              Blocks
+	learned            func(Blocks) error
+	incremental, large bool
 
 	record recordHead
 	filled int    // bytes of record that have arrived
@@ -43,7 +48,8 @@ func newBlockWatch(req ReceiveRequest, header StreamHeader, head []byte) *blockW
 	if req.Learned == nil || header.Flags.Raw || header.Volume {
 		return nil
 	}
-	w := &blockWatch{known: req.Blocks, learned: req.Learned, incremental: header.FromGUID != 0, record: firstRecord(head)}
+	w := &blockWatch{known: req.Blocks, learned: req.Learned, record: firstRecord(head)}
+	w.incremental, w.large = header.FromGUID != 0, header.Flags.LargeBlocks
 	w.unseen = StreamHeadSize + w.record.firstPayload()
 	return w
 }
@@ -95,6 +101,6 @@ func (w *blockWatch) read() (shown Blocks) {
 		shown.Smallest = w.file
 	}
 	w.file = w.record.fileBlock()
-	shown.Mixed = w.incremental && w.known.Outgrown(w.file)
+	shown.Mixed, shown.Large = w.incremental && w.known.Outgrown(w.file), w.large
 	return shown
 }

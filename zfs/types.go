@@ -45,8 +45,9 @@ const (
 	PropCanMount   = "canmount"   // on, off or noauto
 	PropMountpoint = "mountpoint" // absolute path, or none
 	PropATime      = "atime"      // on or off; dirzfs never keeps access times
-	PropOverlay    = "overlay"    // off: not mounted over a directory that has files; OpenZFS
-	PropZoned      = "zoned"      // on: mounted by a container, not by this host
+	PropRecordSize = "recordsize"
+	PropOverlay    = "overlay" // off: not mounted over a directory that has files; OpenZFS
+	PropZoned      = "zoned"   // on: mounted by a container, not by this host
 
 	// PropVolMode is none for a volume without a device. Properties that include it are taken to be for a volume, and
 	// those among them that only filesystems have are left out.

@@ -93,9 +93,17 @@ func (w *Worker) blocksToTell() verify.Source {
 func (w *Worker) hear(ctx context.Context, job pullJob, step stream.Step, req *zfs.ReceiveRequest) error {
 	from, notes, head := step.Blocks, job.notes, job.known.Newest().CreateTXG
 	amend := func(change func(verify.Notes) verify.Notes) (err error) {
-		if change(notes) != notes {
-			notes, err = w.amendNotes(ctx, job.staging, change)
+		next := change(notes)
+		if next == notes {
+			return nil
 		}
+		suspect := from != nil && job.moved && next.Suspicious(func() uint32 { return w.recordSize(ctx) })
+		notes, err = w.amendNotes(ctx, job.staging, func(n verify.Notes) verify.Notes {
+			if suspect {
+				return change(n).Doubting(head)
+			}
+			return change(n)
+		})
 		return err
 	}
 	err := amend(func(n verify.Notes) verify.Notes {
@@ -111,12 +119,8 @@ func (w *Worker) hear(ctx context.Context, job pullJob, step stream.Step, req *z
 	})
 	req.Blocks = notes.Blocks
 	req.Learned = func(shown zfs.Blocks) error {
-		// An earlier release has left no notes of its promotions.
-		suspect := from != nil && job.moved && !notes.Known && (shown.Mixed || shown.Outgrown(w.recordSize(ctx)))
 		return amend(func(n verify.Notes) verify.Notes {
-			if n.Blocks = n.With(shown); suspect {
-				return n.Doubting(head)
-			}
+			n.Blocks = n.With(shown)
 			return n
 		})
 	}
@@ -161,9 +165,8 @@ func (w *Worker) keepProof(ctx context.Context, p proof) error {
 
 // recordSize returns that of the dataset, which follows the share's. If it cannot be read, it counts as the largest.
 func (w *Worker) recordSize(ctx context.Context) uint32 {
-	const property = "recordsize"
-	values, _ := w.cfg.Engine.Get(ctx, w.l.dataset(), property)
-	size, err := strconv.ParseUint(values[property].Value, 10, 32)
+	values, _ := w.cfg.Engine.Get(ctx, w.l.dataset(), zfs.PropRecordSize)
+	size, err := strconv.ParseUint(values[zfs.PropRecordSize].Value, 10, 32)
 	if err != nil {
 		return 1<<32 - 1
 	}

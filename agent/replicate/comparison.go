@@ -48,9 +48,9 @@ type comparer struct {
 
 // comparisonGoal is the question that a comparison answers. It starts over when that changes.
 type comparisonGoal struct {
-	dataset       zfs.GUID
-	order         time.Time
-	unsure, doubt uint64
+	dataset                  zfs.GUID
+	order                    time.Time
+	unsure, unwatched, doubt uint64
 }
 
 // comparing is a comparison in the background.
@@ -76,7 +76,7 @@ func (s *state) standing() verify.Standing {
 }
 
 func (s *state) comparisonGoal() comparisonGoal {
-	return comparisonGoal{s.proof.of, s.a.GetVerifyOrderedAt().AsTime(), s.proof.notes.Unsure, s.proof.notes.Doubt}
+	return comparisonGoal{s.proof.of, s.a.GetVerifyOrderedAt().AsTime(), s.proof.notes.Unsure, s.proof.notes.Unwatched, s.proof.notes.Doubt}
 }
 
 // comparisonNeed returns NeedNone unless the replica is a copy in its steady state.

@@ -135,8 +135,16 @@ func TestFailedComparisonIsNoDifference(t *testing.T) {
 }
 
 func TestPromotionsWithOneRecordSizeCostNoComparison(t *testing.T) {
-	for _, size := range []int{16 << 10, 128 << 10, 1 << 20} {
-		c, a, b, third := trioWith(t, size)
+	for _, share := range []struct {
+		size int
+		// older removes the marks, as if an earlier release had made the copies.
+		older bool
+	}{{16 << 10, false}, {128 << 10, false}, {1 << 20, false}, {128 << 10, true}} {
+		c, a, b, third := trioWith(t, share.size)
+		if share.older {
+			b.forgetBlocks()
+			third.forgetBlocks()
+		}
 		read := c.countDigests(nil)
 		order := []*testHost{a, b, a, third, b}
 		for i, to := range order[1:] {
@@ -147,7 +155,7 @@ func TestPromotionsWithOneRecordSizeCostNoComparison(t *testing.T) {
 			}
 		}
 		if read.Load() != 0 {
-			t.Errorf("recordsize %d: %d snapshots were read", size, read.Load())
+			t.Errorf("%+v: %d snapshots were read", share, read.Load())
 		}
 	}
 }

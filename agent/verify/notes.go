@@ -10,7 +10,7 @@ import (
 
 // Notes are what a dataset knows about the fault that zfs.Blocks describes. They keep up one rule: a copy that is not in doubt
 // has no larger blocks than its source, and one that is not Mixed has the same. So a promotion needs comparisons only if the
-// new owner is Mixed, or does not know.
+// new owner is Mixed. A copy that is not Known keeps the rule by judging each increment before it is received: see Suspicious.
 type Notes struct {
 	zfs.Blocks
 	// Known means that Blocks covers all files: each of their streams was watched, or they were compared.
@@ -19,6 +19,8 @@ type Notes struct {
 	Former bool `json:"former,omitempty"`
 	// Unsure is the last epoch whose owner may have had smaller blocks than a copy, or 0.
 	Unsure uint64 `json:"unsure,omitempty"`
+	// Unwatched is the last epoch whose owner was not Known, or 0.
+	Unwatched uint64 `json:"unwatched,omitempty"`
 	// Doubt is the createtxg of the last snapshot that arrived before increments which may spoil files, or 0.
 	Doubt uint64 `json:"doubt,omitempty"`
 
@@ -29,9 +31,10 @@ type Notes struct {
 
 // Source is the part of its Notes that a source tells with each step.
 type Source struct {
-	Smallest uint32 `json:"smallest,omitempty"`
-	Known    bool   `json:"known,omitempty"`
-	Unsure   uint64 `json:"unsure,omitempty"`
+	Smallest  uint32 `json:"smallest,omitempty"`
+	Known     bool   `json:"known,omitempty"`
+	Unsure    uint64 `json:"unsure,omitempty"`
+	Unwatched uint64 `json:"unwatched,omitempty"`
 }
 
 // ParseNotes reads the result of String. Any other text gives the Notes of a dataset that knows nothing.
@@ -49,11 +52,11 @@ func (n Notes) String() string {
 }
 
 // AsSource returns what the dataset tells its copies.
-func (n Notes) AsSource() Source { return Source{n.Smallest, n.Known, n.Unsure} }
+func (n Notes) AsSource() Source { return Source{n.Smallest, n.Known, n.Unsure, n.Unwatched} }
 
 // Filled returns the notes of a dataset that is about to get a full stream.
 func Filled(from Source, now time.Time) Notes {
-	return Notes{Known: true, Unsure: from.Unsure, Since: second(now), New: true}
+	return Notes{Known: true, Unsure: from.Unsure, Unwatched: from.Unwatched, Since: second(now), New: true}
 }
 
 // second returns a time that is the same after String and ParseNotes.
@@ -68,11 +71,30 @@ func (n Notes) Hearing(from Source, head uint64, first bool, now time.Time) Note
 	if n.Former {
 		n.Blocks, n.Known, n.Former = n.With(zfs.Blocks{Smallest: from.Smallest}), from.Known, false
 	}
+	if n.Unwatched != from.Unwatched {
+		n.Unwatched, n.Known = from.Unwatched, false
+	}
 	if n.Unsure != from.Unsure {
 		n.Unsure = from.Unsure
 		return n.Doubting(head)
 	}
 	return n
+}
+
+// Suspicious reports whether a copy that is not Known may have larger blocks than a file of its source. That needs an earlier
+// promotion. recordSize returns that of the share, and is called only if it matters.
+func (n Notes) Suspicious(recordSize func() uint32) bool {
+	if n.Known || n.Smallest == 0 {
+		return false
+	}
+	largest := recordSize()
+	switch {
+	case n.Large && largest <= zfs.DefaultRecordSize: // it has been lowered again
+		return true
+	case n.Unwatched != 0:
+		largest = max(largest, zfs.DefaultRecordSize)
+	}
+	return n.Mixed || n.Outgrown(largest)
 }
 
 // Doubting returns the notes of a copy whose increments after the createtxg head may spoil it.
@@ -92,13 +114,16 @@ func (n Notes) Compared(found zfs.Blocks, recordSize uint32) Notes {
 
 // Promoted returns the notes of a copy that becomes the owner. suspect means that something else speaks against its blocks.
 func (n Notes) Promoted(epoch uint64, suspect bool) Notes {
-	if suspect || !n.Known || n.Mixed || n.Doubt != 0 {
+	if suspect || n.Mixed || n.Doubt != 0 {
 		n.Unsure = epoch
 	}
-	return Notes{Blocks: zfs.Blocks{Smallest: n.Smallest}, Known: n.Known, Unsure: n.Unsure}
+	if !n.Known {
+		n.Unwatched = epoch
+	}
+	return Notes{Blocks: zfs.Blocks{Smallest: n.Smallest}, Known: n.Known, Unsure: n.Unsure, Unwatched: n.Unwatched}
 }
 
 // Demoted returns the notes of an owner that becomes a copy. It has not watched the files that were written to it.
 func (n Notes) Demoted() Notes {
-	return Notes{Blocks: n.Blocks, Former: true, Unsure: n.Unsure}
+	return Notes{Blocks: n.Blocks, Former: true, Unsure: n.Unsure, Unwatched: n.Unwatched}
 }

@@ -16,6 +16,8 @@ import (
 type bystander struct {
 	// Grown is its block size, or 0 before the first write.
 	Grown uint32
+	// Large means that the filesystem, or a sender of its streams, has had blocks above 128 KiB.
+	Large bool
 	// Spoiled means that its bytes are wrong. No increment mends that.
 	Spoiled bool
 }
@@ -23,7 +25,6 @@ type bystander struct {
 const (
 	contentObject, bystanderObject = 1, 2
 	bystanderSize                  = 512 << 10
-	defaultRecordSize              = 128 << 10
 )
 
 func (b bystander) shape() zfs.Shape {
@@ -42,16 +43,15 @@ func (h *Host) overwriteBystander(d *dataset) {
 		return
 	}
 	d.resized = false
-	size, err := strconv.ParseUint(h.property(d, "recordsize").Value, 10, 32)
-	if err != nil {
-		size = defaultRecordSize
-	}
+	size, _ := strconv.ParseUint(h.property(d, zfs.PropRecordSize).Value, 10, 32)
 	d.file.Grown = max(d.file.Grown, min(uint32(size), bystanderSize))
+	d.file.Large = d.file.Large || d.file.Grown > zfs.DefaultRecordSize
 }
 
 // after returns the bystander that a stream leaves, as OpenZFS 2.3 does.
 func (b bystander) after(head header) (_ bystander, refused bool) {
 	sent := head.File
+	b.Large = b.Large || sent.Large
 	switch {
 	case head.From == 0:
 		return sent, false
@@ -65,7 +65,7 @@ func (b bystander) after(head header) (_ bystander, refused bool) {
 
 // learn tells a receiver what a stream shows about block sizes.
 func learn(req zfs.ReceiveRequest, head header) error {
-	shown := zfs.Blocks{Mixed: head.From != 0 && req.Blocks.Outgrown(head.File.Grown)}
+	shown := zfs.Blocks{Mixed: head.From != 0 && req.Blocks.Outgrown(head.File.Grown), Large: head.File.Large}
 	if head.File.shape() == zfs.ShapeBlocks {
 		shown.Smallest = head.File.Grown
 	}

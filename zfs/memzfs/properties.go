@@ -36,13 +36,16 @@ func (h *Host) lookUp(d *dataset, name string) (zfs.Property, bool) {
 	return zfs.Property{Value: p.Value, Source: zfs.SourceInherited}, true
 }
 
-// property is lookUp with the creation time, and with "-" for a property that is not set.
+// property is lookUp with the creation time and the default record size, and with "-" for another property that is not set.
 func (h *Host) property(d *dataset, name string) zfs.Property {
 	if name == "creation" {
 		return zfs.Property{Value: strconv.FormatInt(d.created.Unix(), 10), Source: zfs.SourceNone}
 	}
 	if p, ok := h.lookUp(d, name); ok {
 		return p
+	}
+	if name == zfs.PropRecordSize {
+		return zfs.Property{Value: strconv.Itoa(zfs.DefaultRecordSize), Source: zfs.SourceDefault}
 	}
 	return zfs.Property{Value: "-", Source: zfs.SourceDefault}
 }
@@ -115,7 +118,7 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) er
 	return h.do(ctx, "set", name, func() error {
 		d, err := h.get("set", name)
 		if err == nil {
-			if size, set := props["recordsize"]; set && size != d.props["recordsize"] {
+			if size, set := props[zfs.PropRecordSize]; set && size != d.props[zfs.PropRecordSize] {
 				d.resized = !h.readOnly(d)
 			}
 			maps.Copy(d.props, props)
