@@ -64,3 +64,27 @@ func TestKernelCopyRefusesSmallBlocks(t *testing.T) {
 	p.until("grep new $(zfs get -H -o value mountpoint $A)/file")
 	p.script("zfs list -H -t snapshot -o name | grep 'divergent.*@early'")
 }
+
+// After a raised recordsize, the next owner's increments empty a file on the first one, or are refused there.
+func TestKernelRaisedRecordSize(t *testing.T) {
+	const raise = `head -c $size /dev/urandom >/srv/a/file; sync; zfs snapshot $A@one; zfs send -L $A@one | zfs receive -u $B
+		zfs set recordsize=$after $A; head -c $size /dev/urandom >/srv/a/file; head -c 2097152 /dev/urandom >/srv/a/new; cp /srv/a/file /tmp/want`
+	for name, sizes := range map[string]string{
+		"emptied": "size=524288 after=1M; ",
+		"refused": "size=524288 after=128k; zfs set recordsize=16k $A; ",
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPairOfPools(t)
+			p.script(sizes + raise)
+			p.replicate("--own-paths")
+			p.promote("data", "agent2")
+			p.script("chmod 600 /srv/b/data/file; sync")
+			p.says("status", "is damaged: a raised recordsize")
+			p.says("replica show data/agent1", "out_of_sync")
+			p.tarn("replica mend data/agent1 --yes")
+			p.tarn("replica verify data")
+			p.promote("data", "agent1")
+			p.script("cmp /tmp/want /srv/a/file; zfs list -H -t snapshot -o name | grep 'divergent.*@one'")
+		})
+	}
+}

@@ -22,7 +22,7 @@ func TestInstall(t *testing.T) {
 		"cut promotion": cutPromotion, "destroyed member": destroyedMember, "new network": newNetwork, "new system": newSystem, "full system disk": fullSystemDisk, "copies of others": copiesOfOthers,
 		"clone": clonedServer, "clone without a node": clonedStorageHost, "cable": directCable, "NAT": behindNAT}
 	fresh := map[string]func(*site){"offsite": offsite, "from syncoid": fromSyncoid, "new disks": newDisks, "second pool": secondPool, "seeded disk": seededDisk, "pulled copy": pulledCopy, "readme": readme, "backup": backupOfAPool, "disk alone": diskAlone, "rotten disk": rottenDisk,
-		"drained tree": drainedTree, "new backup server": newBackupServer, "two backups": twoBackups,
+		"drained tree": drainedTree, "new backup server": newBackupServer, "two backups": twoBackups, "comparisons": comparisons,
 		"gossip": gossipRing, "gossip with a closed port": closedGossipPort, "gossip later": laterRing}
 	told := make(chan bool, len(stories)+len(fresh))
 	t.Cleanup(func() {
