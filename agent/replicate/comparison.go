@@ -269,10 +269,10 @@ func (w *Worker) comparisonWait() string {
 	switch m := &w.comparer; {
 	case w.s.comparisonNeed(time.Now()) != verify.NeedUrgent:
 		return ""
-	case m.retry.err != nil:
+	case m.retry.err != nil && !errors.Is(m.retry.err, zfs.ErrBusy):
 		return m.retry.err.Error()
 	}
-	return "the pool has another comparison first"
+	return "a pool has other work first"
 }
 
 // comparisonProgress returns ReplicaReport.comparing.

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// comparisons proves each kind of copy equal, and finds a rotten block and a raised recordsize.
+// comparisons proves each kind of copy equal, and finds a rotten block and wrong bytes.
 func comparisons(s *site) {
 	s1, s2, box := s.add("s1", 1, true), s.add("s2", 2, true), s.add("box", 9, true)
-	s1.sh(`truncate -s 4G /var/usb; zpool create usb /var/usb; zfs create -p -o recordsize=16k tank/home/ann; zfs create tank/sys; date >/tank/sys/f
-		head -c 100k /dev/urandom >'/tank/home/ann/a b'; yes ROTTING-BLOCK | head -c 1M >/tank/home/rots; tarn setup --pool tank --pool usb`)
+	s1.sh(`truncate -s 4G /var/usb; zpool create usb /var/usb; zfs create -p tank/home/ann; zfs create tank/sys; date >/tank/sys/f
+		yes ROTTING-BLOCK | head -c 1M >/tank/home/rots; tarn setup --pool tank --pool usb`)
 	s1.types("tarn setup --invite")
 	s2.types("tarn setup --join TOKEN --pool tank")
 	s1.types("tarn setup --invite --offsite")
@@ -26,7 +26,7 @@ func comparisons(s *site) {
 	s1.until("tarn replica resync home/s1#usb --wait")
 	s1.refuses("tarn replica verify home/s1#usb", "home: its pool cannot read some of its data")
 	s1.sh("tarn replica delete home/s1#usb --wait")
-	mendsARaisedRecordSize(s1, s2)
+	mendsWrongBytes(s1, s2)
 }
 
 // ejectsDuringAComparison leaves the pool usb exported.
@@ -39,12 +39,21 @@ func ejectsDuringAComparison(s1 *server) {
 	s1.t.Logf("the eject took %s", time.Since(begun))
 }
 
-func mendsARaisedRecordSize(s1, s2 *server) {
-	s1.sh(`zfs set recordsize=128k tank/home/ann; head -c 100k /dev/urandom | tee /var/tmp/want >'/tank/home/ann/a b'; tarn replica resync home/s2 --wait
-		tarn promote home --to s2`)
-	s2.sh("chmod 600 '/tank/home/ann/a b'")
-	s1.until("tarn status | grep 'is damaged: a raised recordsize'")
-	s1.refuses("tarn replica verify home/s1 --last", "/ann/a b")
-	s1.refuses("tarn promote home --to s1", "tarn replica mend")
-	s1.sh("tarn replica mend home/s1 --yes --timeout 3m; tarn replica verify home; tarn promote home --to s1; cmp /var/tmp/want '/tank/home/ann/a b'")
+// mendsWrongBytes gives s2 an increment with other bytes. Their differences cancel out in the checksum of the stream.
+func mendsWrongBytes(s1, s2 *server) {
+	const right, wrong = "mmmmmmmmmmmmmmmmmmmm", "nmmmimmmsmmmimmmnmmm"
+	base := strings.TrimSpace(s2.sh("systemctl stop tarn-agent; zfs list -H -t snapshot -s createtxg -o name | grep ^tank/home/ann@ | tail -1"))
+	stream := s1.sh("echo " + right + " >'/tank/home/ann/a b'; sync; zfs snapshot tank/home/ann@sent; zfs send -i " + base + " tank/home/ann@sent")
+	receive := s2.command(s2.t.Context(), "zfs", "receive", "-u", "tank/home/ann")
+	receive.Stdin = strings.NewReader(strings.Replace(stream, right, wrong, 1))
+	if out, err := receive.CombinedOutput(); err != nil {
+		s2.t.Fatalf("%v: %s", err, out)
+	}
+	s2.sh("systemctl start tarn-agent")
+	s1.until("tarn replica resync home/s2 --wait")
+	s1.refuses("tarn replica verify home", "home/ann: it differs from the active replica in 1 file\n  '/a b'")
+	s1.until("tarn check | grep 'CRITICAL.*is damaged'")
+	s1.refuses("tarn promote home --to s2", "tarn replica mend")
+	s1.sh("tarn replica mend home/s2 --yes --timeout 3m; tarn replica verify home; tarn promote home --to s2")
+	s2.sh("grep " + right + " '/tank/home/ann/a b'; tarn replica divergent list home | grep ann")
 }
