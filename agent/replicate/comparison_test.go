@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	"tarn/agent/verify"
 	"tarn/internal/compared"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -287,5 +288,27 @@ func TestComparisonHoldsNothingUp(t *testing.T) {
 				t.Errorf("it has left %v", found)
 			}
 		})
+	}
+}
+
+func TestFullPoolEndsAComparison(t *testing.T) {
+	c, a, b := pair(t)
+	c.until("the copy has begun", inSync(a, b)) // its first snapshot is spared for a minute
+	a.states(2)
+	c.until("in sync", inSync(a, b))
+	a.mem.SetDigestsEndless(true)
+	b.change(func(as *tarnv1.Assignment) { as.VerifyOrderedAt = timestamppb.Now() })
+	c.until("the source reads", func() bool { return a.gate.Reads(a.replica) != 0 })
+	read := a.gate.Reads(a.replica)
+	a.states(3 * pruneAfter)
+	c.until("its snapshot is given up", func() bool {
+		for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
+			a.worker.Shed(t.Context(), rank, "")
+		}
+		return a.lacks(read)
+	})
+	a.mem.SetDigestsEndless(false)
+	if found := b.report().GetComparison(); found != nil {
+		t.Errorf("it has left %v", found)
 	}
 }

@@ -81,10 +81,34 @@ func TestKernelRaisedRecordSize(t *testing.T) {
 			p.script("chmod 600 /srv/b/data/file; sync")
 			p.says("status", "is damaged: a raised recordsize")
 			p.says("replica show data/agent1", "out_of_sync")
+			p.says("replica verify data --last", `(?m)^ +/file$`)
 			p.tarn("replica mend data/agent1 --yes")
 			p.tarn("replica verify data")
 			p.promote("data", "agent1")
 			p.script("cmp /tmp/want /srv/a/file; zfs list -H -t snapshot -o name | grep 'divergent.*@one'")
 		})
 	}
+}
+
+func TestKernelUncompressedCache(t *testing.T) {
+	const parameter = "zfs_compressed_arc_enabled"
+	p := newPairOfPools(t)
+	p.script(`zfs set compression=lz4 $A; echo passphrase >/tmp/key
+		zfs create -o encryption=on -o keyformat=passphrase -o keylocation=file:///tmp/key -o mountpoint=/srv/c $A-secret`)
+	binary, err := os.Executable()
+	p.must(err)
+	p.script(binary + " allow-dataset --backup $A-secret --config " + p.Dir() + "/config/agent1.toml")
+	p.replicate("--own-paths")
+	p.tarn(p.names.Replace("replicate $A-secret --from agent1 --to agent2 --backup --yes"))
+	p.tarn("replica verify data-secret") // its copy has no key
+
+	p.script("echo 0 >/sys/module/zfs/parameters/" + parameter)
+	defer p.script("echo 1 >/sys/module/zfs/parameters/" + parameter)
+	p.script("yes easily compressed | head -c 2000000 | tee /srv/c/file >/srv/a/file; sync")
+	p.tarn("replica resync data/agent2 --wait")
+	p.tarn("replica verify data")
+	p.run("replica resync data-secret/agent2")
+	p.says("status", "data-secret.*"+parameter)
+	p.promote("data", "agent2")
+	p.script("cmp /srv/c/file /srv/b/data/file")
 }
