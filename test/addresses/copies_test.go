@@ -85,7 +85,7 @@ func TestKernelRaisedRecordSize(t *testing.T) {
 			p.tarn("replica mend data/agent1 --yes")
 			p.tarn("replica verify data")
 			p.promote("data", "agent1")
-			p.script("cmp /tmp/want /srv/a/file; zfs list -H -t snapshot -o name | grep 'divergent.*@one'")
+			p.script("cmp /tmp/want $(zfs get -H -o value mountpoint $A)/file; zfs list -H -t snapshot -o name | grep 'divergent.*@one'")
 		})
 	}
 }
