@@ -15,6 +15,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/stream"
 	"tarn/agent/verify"
+	"tarn/internal/compared"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -72,16 +73,24 @@ func (w *Worker) proofAs(m inventory.Marks) proof {
 	s, p := &w.s, w.s.proof
 	owned := func(e *tarnv1.LineageEntry) bool { return s.hasOwned(e.GetEpoch()) }
 	switch wasCopy := s.f.received.Lasting(); {
-	case s.a.GetEncrypted() && m.Role == inventory.RolePrimary && wasCopy: // a raw stream keeps all block sizes
-		return proofOf(p.of, verify.Notes{}, nil)
 	case m.Role == inventory.RolePrimary && wasCopy:
 		flags, _ := zfs.ParseStreamFlags(s.f.flags())
 		wasSplit := w.cfg.Can.LargeBlocks && s.f.flags() != "" && !flags.LargeBlocks
-		return proofOf(p.of, p.notes.Promoted(m.Epoch, wasSplit || p.damage != nil), nil)
+		suspect := !s.a.GetEncrypted() && (wasSplit || p.damage != nil) // a raw stream keeps all block sizes
+		return proofOf(p.of, p.notes.Promoted(verify.Term(s.a.GetShareId(), m.Epoch), suspect), lastEqual(p.last))
 	case m.Role == inventory.RoleReplica && m.Op == "" && !wasCopy && slices.ContainsFunc(s.a.GetLineage(), owned):
-		return proofOf(p.of, p.notes.Demoted(), nil)
+		return proofOf(p.of, p.notes.Demoted(), p.last)
 	}
 	return p
+}
+
+// lastEqual returns a comparison if it has found the copy equal, and nothing since. An owner keeps that, so that the period goes
+// on when it is a copy again.
+func lastEqual(c *tarnv1.Comparison) *tarnv1.Comparison {
+	if compared.Damaged(c) || c.GetObstacle() != nil {
+		return nil
+	}
+	return c
 }
 
 // blocksToTell returns stream.Grant.Blocks. A new owner may be asked before it has set its marks.

@@ -57,8 +57,10 @@ type comparisonGoal struct {
 type comparing struct {
 	goal   comparisonGoal
 	urgent bool
-	cancel context.CancelFunc
-	done   chan comparisonResult // buffered
+	// besideTool is set for a routine comparison of a backup.
+	besideTool bool
+	cancel     context.CancelFunc
+	done       chan comparisonResult // buffered
 	// turn and expected are set once it reads.
 	turn     atomic.Pointer[verify.Turn]
 	expected atomic.Int64
@@ -118,11 +120,14 @@ func (w *Worker) startComparison(ctx context.Context) {
 	switch {
 	case w.cfg.Comparisons == nil, m.running != nil, need == verify.NeedNone, now.Before(m.retry.until):
 		return
+	case w.compare: // the copy may have been written since its newest snapshot
+		return
 	case need == verify.NeedRoutine && (!inHours || !w.s.caughtUp):
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	c := &comparing{goal: goal, urgent: need == verify.NeedUrgent, cancel: cancel, done: make(chan comparisonResult, 1)}
+	c.besideTool = !c.urgent && w.s.kind() != ""
 	req, raw := w.request(do(doPull)), w.s.a.GetEncrypted()
 	req.Token, m.running = "", c
 	w.readers.Go(func() {
@@ -146,7 +151,7 @@ func (w *Worker) compareWithSource(ctx context.Context, c *comparing, req stream
 		}
 	}()
 	versions := w.catalog.Versions()
-	req.Have = candidates(versions, c.goal.doubt)
+	req.Have = c.candidates(versions)
 	source, err := w.cfg.Source.Digests(ctx, req, c.urgent)
 	if err != nil {
 		return comparisonResult{err: err}
@@ -174,21 +179,30 @@ func (w *Worker) compareWithSource(ctx context.Context, c *comparing, req stream
 }
 
 // candidates returns the snapshots that may be compared, the best first. A doubt is best ended at the snapshot after which it
-// arose: if that is safe, so are all later ones. Otherwise the newest is best, of those that no other program wants to destroy.
-func candidates(versions zfs.History, doubt uint64) (guids []zfs.GUID) {
+// arose: if that is safe, so are all later ones. Otherwise the newest preferred one is best.
+func (c *comparing) candidates(versions zfs.History) (guids []zfs.GUID) {
 	list := versions.Snapshots()
-	if doubt != 0 {
-		from := min(doubt, versions.Newest().CreateTXG)
+	if c.goal.doubt != 0 {
+		from := min(c.goal.doubt, versions.Newest().CreateTXG)
 		list = slices.DeleteFunc(list, func(v zfs.Version) bool { return v.CreateTXG < from })
 	} else {
 		slices.Reverse(list)
-		others := slices.DeleteFunc(slices.Clone(list), func(v zfs.Version) bool { return naming.IsReplication(v.Name) })
-		list = append(slices.DeleteFunc(list, func(v zfs.Version) bool { return !naming.IsReplication(v.Name) }), others...)
+		others := slices.DeleteFunc(slices.Clone(list), c.prefers)
+		list = append(slices.DeleteFunc(list, func(v zfs.Version) bool { return !c.prefers(v) }), others...)
 	}
 	for _, v := range list {
 		guids = append(guids, v.GUID)
 	}
 	return guids
+}
+
+// prefers reports whether no other program is likely to destroy a snapshot, which it could not while that is read. Another tool
+// prunes its own. But if it receives into the source of a backup, it destroys all that follow its newest.
+func (c *comparing) prefers(v zfs.Version) bool {
+	if c.besideTool {
+		return naming.ToolRuns(v)
+	}
+	return !naming.IsForeign(v.Name)
 }
 
 // comparisonDone returns the channel for the result of the running comparison, or nil, which blocks forever.
@@ -208,7 +222,10 @@ func (w *Worker) handleComparison(r comparisonResult) {
 	notes, last := s.proof.notes, cmp.Or(proto.CloneOf(s.proof.last), &tarnv1.Comparison{})
 	switch {
 	case r.err == nil:
-		last = &tarnv1.Comparison{Result: r.Result, At: now, EqualAt: last.GetEqualAt(), SnapshotGuid: uint64(r.snapshot), ObjectCount: r.Count, Objects: r.Objects}
+		last = &tarnv1.Comparison{
+			Result: r.Result, At: now, EqualAt: last.GetEqualAt(), ObjectCount: r.Count, Objects: r.Objects,
+			SnapshotGuid: uint64(r.snapshot), SourceReplicaId: s.a.GetSource().GetReplicaId(),
+		}
 		if !compared.Damaged(last) {
 			notes, last.EqualAt = notes.Compared(r.Blocks, r.recordSize), now
 		}
@@ -308,20 +325,19 @@ func damageOf(c *tarnv1.Comparison) error {
 // doubtReport returns the error report for a doubt that no comparison can end, or nil.
 func (w *Worker) doubtReport() *tarnv1.ReplicaError {
 	f, obstacle := w.failures[doPull], w.s.standing().Obstacle()
-	var what string
+	what, advice := "", "`tarn replica mend SHARE/HOST` sends the copy anew, and keeps its states"
 	switch {
 	case w.s.proof.notes.Doubt == 0 || !w.s.following():
 		return nil
 	case f != nil && errors.Is(f.err, zfs.ErrStreamCorrupt):
 		what = "ZFS refuses its increments as invalid"
 	case obstacle != nil:
-		what = "it cannot be compared: " + obstacle.GetText()
+		what, advice = "it cannot be compared: "+obstacle.GetText(), "`tarn replica verify SHARE/HOST` tries again; "+advice
 	default:
 		return nil
 	}
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED, Retrying: true, NeedsFullStream: true,
-		Message: "the copy may have other block sizes than its source, as after a raised recordsize, and " + what +
-			" (`tarn replica mend SHARE/HOST` sends the copy anew, and keeps its states)",
+		Message: "the copy may have other block sizes than its source, as after a raised recordsize, and " + what + " (" + advice + ")",
 	}
 }

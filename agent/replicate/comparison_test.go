@@ -2,9 +2,11 @@ package replicate
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -87,7 +89,7 @@ func TestSpoiledCopyIsDamagedUntilItIsMended(t *testing.T) {
 	c.until("in sync", inSync(a, b))
 	b.mem.SpoilNextReceive()
 	a.write("first\n")
-	c.until("in sync", inSync(a, b))
+	c.until("in sync", func() bool { return inSync(a, b)() && b.report().GetHeadGuid() == b.head() })
 	if found := b.verified(); found.GetResult() != resultDifferent || found.GetObjectCount() != 1 || found.GetEqualAt() != nil {
 		t.Fatalf("found %v", found)
 	}
@@ -310,5 +312,46 @@ func TestFullPoolEndsAComparison(t *testing.T) {
 	a.mem.SetDigestsEndless(false)
 	if found := b.report().GetComparison(); found != nil {
 		t.Errorf("it has left %v", found)
+	}
+}
+
+func TestResultOutlastsAPromotionAndTheWayBack(t *testing.T) {
+	c, a, b := pair(t)
+	c.until("in sync", inSync(a, b))
+	found := b.verified()
+	c.move(a, b, 1)
+	c.until("in sync", inSync(b, a))
+	if last := b.report().GetComparison(); last != nil {
+		t.Errorf("the owner reports %v", last)
+	}
+	c.move(b, a, 2)
+	c.until("the period goes on", func() bool { return proto.Equal(b.report().GetComparison(), found) })
+}
+
+func TestChoiceOfTheSnapshotToCompare(t *testing.T) {
+	var versions zfs.History
+	for i, name := range []string{"tarn.1", "syncoid_1", "tarn.2", naming.UserPrefix + "id", "autosnap"} {
+		versions = append(versions, zfs.Version{Kind: zfs.KindSnapshot, Name: name, GUID: zfs.GUID(i + 1), CreateTXG: uint64(i + 1), Creation: time.Now()})
+	}
+	for _, c := range []struct {
+		how  *comparing
+		want []zfs.GUID
+	}{
+		{&comparing{}, []zfs.GUID{4, 3, 1, 5, 2}},
+		{&comparing{besideTool: true}, []zfs.GUID{5, 2, 4, 3, 1}},
+		{&comparing{goal: comparisonGoal{doubt: 3}}, []zfs.GUID{3, 4, 5}},
+	} {
+		if got := c.how.candidates(versions); !slices.Equal(got, c.want) {
+			t.Errorf("got %v, want %v", got, c.want)
+		}
+	}
+}
+
+func TestOrderFindsWritesToTheCopy(t *testing.T) {
+	c, a, b := pair(t)
+	c.until("in sync", inSync(a, b))
+	c.must(b.mem.Write(b.dataset(), "by hand\n", true))
+	if found := b.verified(); found.GetResult() != resultEqual || len(b.report().GetDivergentCopies()) != 1 {
+		t.Errorf("the writes are not put aside: %v", b.report())
 	}
 }

@@ -144,6 +144,9 @@ func (w *Worker) loadAssignment() {
 	if w.resync.ask(a.GetResyncGeneration(), time.Now()) {
 		w.s.wantPull, w.compare, w.s.props.ask = true, true, true
 	}
+	if order := a.GetVerifyOrderedAt(); order != nil && !order.AsTime().Equal(old.GetVerifyOrderedAt().AsTime()) {
+		w.compare = true
+	}
 	if w.s.mayCome(old) {
 		w.s.wantPull, w.s.caughtUp = true, false
 	}

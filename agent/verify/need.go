@@ -14,8 +14,9 @@ import (
 const (
 	// settling is how long a new copy rests before its first comparison.
 	settling = time.Minute
-	// obstaclePause is how long an obstacle counts.
+	// obstaclePause is how long an obstacle counts. A copy that is in doubt waits only for doubtPause, unless it would read much.
 	obstaclePause = 24 * time.Hour
+	doubtPause    = 5 * time.Minute
 )
 
 // Need says how soon a copy has to be compared.
@@ -41,16 +42,20 @@ func (s Standing) Need(now time.Time) Need {
 	order, period := s.Assignment.GetVerifyOrderedAt(), s.Assignment.GetVerifyPeriod().AsDuration()
 	// A clock that was set back must not put a comparison off.
 	age := func(t time.Time) time.Duration { return now.Sub(t).Abs() }
-	var due bool
+	due, pause := false, obstaclePause
+	if s.Notes.Doubt != 0 && !s.Obstacle().GetSourceUnreadable() {
+		pause = doubtPause
+	}
 	switch {
 	case order != nil && !proto.Equal(order, s.Last.GetOrder()):
 		return NeedUrgent
-	case compared.Damaged(s.Last), s.Obstacle() != nil && age(s.Obstacle().GetAt().AsTime()) < obstaclePause:
+	case compared.Damaged(s.Last), s.Obstacle() != nil && age(s.Obstacle().GetAt().AsTime()) < pause:
 	case s.Notes.Doubt != 0:
 		return NeedUrgent
 	case period == 0, s.Notes.Since.IsZero():
 	case s.Last.GetAt() != nil:
-		due = zfs.GUID(s.Last.GetSnapshotGuid()) != s.Head && age(s.Last.GetAt().AsTime()) >= period
+		changed := zfs.GUID(s.Last.GetSnapshotGuid()) != s.Head || s.Last.GetSourceReplicaId() != s.Assignment.GetSource().GetReplicaId()
+		due = changed && age(s.Last.GetAt().AsTime()) >= period
 	case s.Notes.New:
 		due = age(s.Notes.Since) >= settling
 	default:

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"tarn/zfs"
 )
 
@@ -17,9 +19,9 @@ type Notes struct {
 	Known bool `json:"known,omitempty"`
 	// Former is set on a former owner until it hears from its source, which has watched its files arrive.
 	Former bool `json:"former,omitempty"`
-	// Unsure is the last epoch whose owner may have had smaller blocks than a copy, or 0.
+	// Unsure is the last Term whose owner may have had smaller blocks than a copy, or 0.
 	Unsure uint64 `json:"unsure,omitempty"`
-	// Unwatched is the last epoch whose owner was not Known, or 0.
+	// Unwatched is the last Term whose owner was not Known, or 0.
 	Unwatched uint64 `json:"unwatched,omitempty"`
 	// Doubt is the createtxg of the last snapshot that arrived before increments which may spoil files, or 0.
 	Doubt uint64 `json:"doubt,omitempty"`
@@ -36,6 +38,10 @@ type Source struct {
 	Unsure    uint64 `json:"unsure,omitempty"`
 	Unwatched uint64 `json:"unwatched,omitempty"`
 }
+
+// Term returns a number for an epoch of a share. A share that begins with the data of another one also gets its Notes, so the
+// epoch alone could repeat.
+func Term(shareID string, epoch uint64) uint64 { return xxhash.Sum64String(shareID) + epoch }
 
 // ParseNotes reads the result of String. Any other text gives the Notes of a dataset that knows nothing.
 func ParseNotes(text string) (n Notes) {
@@ -112,18 +118,21 @@ func (n Notes) Compared(found zfs.Blocks, recordSize uint32) Notes {
 	return n
 }
 
-// Promoted returns the notes of a copy that becomes the owner. suspect means that something else speaks against its blocks.
-func (n Notes) Promoted(epoch uint64, suspect bool) Notes {
+// Promoted returns the notes of a copy that becomes the owner in a Term. suspect means that something else speaks against its
+// blocks.
+func (n Notes) Promoted(term uint64, suspect bool) Notes {
 	if suspect || n.Mixed || n.Doubt != 0 {
-		n.Unsure = epoch
+		n.Unsure = term
 	}
 	if !n.Known {
-		n.Unwatched = epoch
+		n.Unwatched = term
 	}
-	return Notes{Blocks: zfs.Blocks{Smallest: n.Smallest}, Known: n.Known, Unsure: n.Unsure, Unwatched: n.Unwatched}
+	n.Blocks, n.Former, n.Doubt = zfs.Blocks{Smallest: n.Smallest}, false, 0
+	return n
 }
 
 // Demoted returns the notes of an owner that becomes a copy. It has not watched the files that were written to it.
 func (n Notes) Demoted() Notes {
-	return Notes{Blocks: n.Blocks, Former: true, Unsure: n.Unsure, Unwatched: n.Unwatched}
+	n.Known, n.Former = false, true
+	return n
 }

@@ -106,7 +106,7 @@ func TestNeed(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	ago := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(-d)) }
 	last := func(result tarnv1.ComparisonResult, age time.Duration, snapshot uint64) *tarnv1.Comparison {
-		return &tarnv1.Comparison{Result: result, At: ago(age), SnapshotGuid: snapshot}
+		return &tarnv1.Comparison{Result: result, At: ago(age), SnapshotGuid: snapshot, SourceReplicaId: "a"}
 	}
 	blocked := func(age time.Duration, source string) *tarnv1.Comparison {
 		return &tarnv1.Comparison{Obstacle: &tarnv1.ComparisonObstacle{At: ago(age), SourceReplicaId: source}}
@@ -131,9 +131,13 @@ func TestNeed(t *testing.T) {
 		"the order is answered": {old, &tarnv1.Comparison{Order: ago(0)}, 0, ago(0), NeedNone},
 		"off, and in doubt":     {doubt, last(equal, 0, 7), 0, nil, NeedUrgent},
 		"damaged":               {doubt, last(different, 900*day, 1), 90 * day, nil, NeedNone},
-		"an obstacle":           {doubt, blocked(time.Hour, "a"), 0, nil, NeedNone},
-		"an old obstacle":       {doubt, blocked(day, "a"), 0, nil, NeedUrgent},
-		"that of another owner": {doubt, blocked(time.Hour, "b"), 0, nil, NeedUrgent},
+		"an obstacle":           {old, blocked(time.Hour, "a"), 90 * day, nil, NeedNone},
+		"an old obstacle":       {old, blocked(day, "a"), 90 * day, nil, NeedRoutine},
+		"an obstacle, in doubt": {doubt, blocked(time.Minute, "a"), 0, nil, NeedNone},
+		"and a little later":    {doubt, blocked(5*time.Minute, "a"), 0, nil, NeedUrgent},
+		"that of another owner": {doubt, blocked(time.Minute, "b"), 0, nil, NeedUrgent},
+		"another source":        {old, &tarnv1.Comparison{Result: equal, At: ago(90 * day), SnapshotGuid: 7}, 90 * day, nil, NeedRoutine},
+		"after two promotions":  {old.Promoted(2, false).Demoted(), nil, 90 * day, nil, NeedRoutine},
 	} {
 		a := &tarnv1.Assignment{VerifyPeriod: durationpb.New(c.period), VerifyOrderedAt: c.order, Source: &tarnv1.Source{ReplicaId: "a"}}
 		if got := (Standing{a, c.notes, c.last, 7}).Need(now); got != c.want {

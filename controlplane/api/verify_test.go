@@ -61,3 +61,20 @@ func TestStoredDifferenceCountsWhileTheHostIsSilent(t *testing.T) {
 		t.Errorf("the promotion: %v", err)
 	}
 }
+
+func TestVerificationNamesDatasetsWithoutACopy(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	share, target := s.AddPromotableShare(s.Operator())
+	owner, _ := s.FSM.View().Replica(s.Fencing(share).GetOwnerReplicaId())
+	survey := &tarnv1.TreeSurvey{Found: []*tarnv1.TreeDataset{{Name: "new"}}, Obstacles: []string{"keys has files of its own"}}
+	s.reportWithPool(owner, 50, &tarnv1.ReplicaReport{Writable: true, Tree: survey})
+	found, err := s.Operator().Replicas.GetVerification(t.Context(), &tarnv1.GetVerificationRequest{Id: target.GetId()})
+	var got []string
+	for _, p := range found.GetParts() {
+		got = append(got, p.GetName()+": "+p.GetBlocked())
+	}
+	if want := "docs: |docs/new: it has no copy there yet|docs: keys has files of its own"; err != nil || strings.Join(got, "|") != want {
+		t.Errorf("got %q, %v", got, err)
+	}
+}

@@ -71,6 +71,9 @@ func (t *tally) addDamage(f finding, s *tarnv1.Share, r *tarnv1.Replica, e *tarn
 		f.command = "tarn replica mend " + top.GetId()
 		advice = "Run `" + f.command + "`, which keeps its history"
 	}
+	if r.GetComparison().GetResult() == tarnv1.ComparisonResult_COMPARISON_RESULT_DIFFERENT {
+		advice += ". The active replica may be the wrong one"
+	}
 	if len(r.GetComparison().GetObjects()) > 0 && t.Who.IsOperator() {
 		advice += "; `tarn replica verify " + r.GetId() + " --last` names the files"
 	}

@@ -131,7 +131,7 @@ func (r *round) hostForDrain(hostID string) *tarnv1.Host {
 	return h
 }
 
-// moveOff returns the next step for a replica that leaves: make its heir, wait for that, promote it, delete the old one.
+// moveOff returns the next step for a replica that leaves: make its heir, wait for that, verify it, promote it, delete the old one.
 func (l *layout) moveOff(rep *tarnv1.Replica) step {
 	if s, stays := l.cannotLeave(rep); stays {
 		return s
@@ -141,7 +141,7 @@ func (l *layout) moveOff(rep *tarnv1.Replica) step {
 		return l.succeed(rep)
 	}
 	var s step
-	switch {
+	switch verified := l.awaitVerified(rep, heir); {
 	case l.lost(heir):
 		s = l.waits("for %s, which has replica %s in the place of %s and is not heard of; after `tarn replica delete %[2]s --force` another is made",
 			l.hostName(heir), heir.GetId(), rep.GetId())
@@ -152,6 +152,8 @@ func (l *layout) moveOff(rep *tarnv1.Replica) step {
 	case !l.good(heir):
 		s = l.waits("for replica %s, which takes the place of %s, to be in_sync", heir.GetId(), rep.GetId())
 		s.stuck = heir.GetStatus() == tarnv1.Status_STATUS_ERROR
+	case verified.why != nil:
+		s = verified
 	case rep == l.owner:
 		heir = cmp.Or(l.readyOnTarget(rep), heir)
 		s = l.handOver(heir)

@@ -64,6 +64,11 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "files of the share are open on the host of the active replica"+opened+by, adviceOnOpen)
 		return
 	}
+	if r.flawsOf(s, target)&flawUnproven != 0 {
+		r.cancel(s, p.GetOpId(), target.GetId(), "its target has not been compared yet, and a raised recordsize may have spoiled it",
+			" Promote again when `tarn replica verify "+target.GetId()+"` has ended.")
+		return
+	}
 	why := "the replica has not caught up since " + stamp(p.GetSince().AsTime()) + ", and it waited for " + r.whyNotReady(s, target, false).Text
 	r.cancel(s, p.GetOpId(), target.GetId(), why, adviceOnLag)
 }

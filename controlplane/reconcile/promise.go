@@ -43,6 +43,8 @@ type step struct {
 	site site
 	// pinning has the pins that are proposed with the step, also with a wait. It may be nil.
 	pinning *comparison
+	// unverified is a replica whose host gets the order to compare it with its source. It may be nil.
+	unverified *tarnv1.Replica
 	// why is the reason for actWait, and stuck is true if only an operator can remove it.
 	why   error
 	stuck bool
@@ -249,6 +251,9 @@ func (l *layout) take(s step) {
 		for _, cmd := range l.pinCommands(s.pinning.pins) {
 			l.propose(cmd)
 		}
+	}
+	if s.unverified != nil {
+		l.propose(&raftv1.Command{Verb: &raftv1.Command_VerifyReplica{VerifyReplica: &raftv1.VerifyReplica{Id: s.unverified.GetId()}}})
 	}
 	switch s.action {
 	case actCreate:

@@ -7,6 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/compared"
+	"tarn/internal/extraspec"
+	"tarn/internal/release"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -72,6 +75,31 @@ func (l *layout) awaitStandby(rep, heir *tarnv1.Replica) step {
 	return l.blocked("waits for replica %s, which could not take over as %s can: %s", first.GetId(), rep.GetId(), l.advise(l.share, first, unable(first)))
 }
 
+// awaitVerified returns a wait until each dataset of a heir has been compared with its source once, and has that ordered. The
+// snapshots of a spoiled copy have the right GUIDs.
+func (l *layout) awaitVerified(rep, heir *tarnv1.Replica) (s step) {
+	isOld := func(o *tarnv1.Replica) bool { return release.Of(l.hostForDrain(o.GetHostId())) < release.Comparing }
+	if l.view.CommandVersion() < raftfsm.Version15 || isOld(heir) || isOld(l.owner) {
+		return step{}
+	}
+	if l.lost(rep) || l.lost(l.owner) {
+		return step{}
+	}
+	for share, part := range l.parts(heir) {
+		c := part.GetComparison()
+		answered := c.GetAt() != nil || c.GetObstacle() != nil
+		if answered || extraspec.VerifyPeriod(share.GetExtraSpecs()) == 0 || l.view.CheckVerifiable(part) != nil {
+			continue
+		}
+		s = l.waits("for replica %s, which takes the place of %s, to be compared with the active replica", heir.GetId(), rep.GetId())
+		if part.GetVerifyOrderedAt() == nil {
+			s.unverified = part
+			break
+		}
+	}
+	return s
+}
+
 // prove returns the step that removes rep if all its data are elsewhere. On a given-up host the dataset stays.
 func (l *layout) prove(rep *tarnv1.Replica) step {
 	switch f := l.flawsOf(l.share, rep); {
@@ -104,9 +132,14 @@ func (l *layout) emptyContainerBelow(rep *tarnv1.Replica) string {
 	return ""
 }
 
-// awaitObstacles returns a wait if rep has a dataset below it that has no copy, or a snapshot that a user holds.
+// awaitObstacles returns a wait if rep has other files than its source, a dataset below it that has no copy, or a snapshot
+// that a user holds.
 func (l *layout) awaitObstacles(rep *tarnv1.Replica) step {
 	for s, part := range l.parts(rep) {
+		if compared.Newest(part, s.report(part.GetId())).GetResult() == tarnv1.ComparisonResult_COMPARISON_RESULT_DIFFERENT {
+			return l.blocked("keeps replica %s, since it differs from the active replica, which may be the wrong one: "+
+				"`tarn replica unmanage %[1]s` keeps it as a plain dataset, and `tarn replica delete %[1]s` gives it up", rep.GetId())
+		}
 		list := l.listOf(s, part)
 		if child := list.GetForeignChild(); child != "" && !list.GetForeignChildrenEmpty() {
 			return l.blocked("keeps replica %s, since the dataset %s below it has no copy: move that away with `zfs rename`, "+

@@ -74,6 +74,8 @@ func (r *round) whyNotReady(s *shareFacts, target *tarnv1.Replica, detail bool) 
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "the target to get the share's " + strings.Join(differing, ", ")}
 	case r.forbidden(s, target) != 0:
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + r.whyNot(s, target, r.forbidden(s, target))}
+	case r.flawsOf(s, target)&flawUnproven != 0:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target: " + r.whyNot(s, target, flawUnproven)}
 	case by != "" && r.caughtUp(s, target):
 		w := Wait{tarnv1.WaitReason_WAIT_REASON_OPEN_FILES, "the share to be out of use on the host of the active replica"}
 		if detail {

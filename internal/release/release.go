@@ -35,3 +35,6 @@ func Refusal(name string) string {
 	const text = "%s runs a release before 0.9: upgrade %[1]s to 0.9 first, or stop all machines that are as old, and upgrade them"
 	return fmt.Sprintf(text, name)
 }
+
+// Comparing is the first release whose agents compare a copy with its source.
+const Comparing Number = 10

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +19,8 @@ var spoilers = []event{
 	{"verify", 3, chooser.anyCopy, (*world).verify},
 	{"verify-every", 0, nil, (*world).verifyEvery},
 	{"expect-damaged", 0, nil, (*world).expectDamaged},
+	{"read-for-ever", 0, nil, (*world).readForEver},
+	{"expect-verify", 0, nil, (*world).expectVerify},
 	{"expect-owner", 0, nil, (*world).expectOwner},
 }
 
@@ -55,6 +58,21 @@ func (w *world) expectDamaged(args []string) error {
 	if !w.within(3*time.Minute, func() bool { return compared.Damaged(w.replicaNamed(args).GetComparison()) }) {
 		w.describe()
 		w.broken(copiesAreEqual, "the copy of %s on %s is not found damaged", args[0], args[1])
+	}
+	return nil
+}
+
+// readForEver lets each comparison on a host last until it is ended.
+func (w *world) readForEver(args []string) error {
+	w.machine(args[0]).host.pool.Load().SetDigestsEndless(true)
+	return nil
+}
+
+// expectVerify takes an exit code, a word of the output, and the arguments of the command.
+func (w *world) expectVerify(args []string) error {
+	code, output := w.tarn(append([]string{"replica", "verify"}, args[2:]...)...)
+	if strconv.Itoa(code) != args[0] || !strings.Contains(output, args[1]) {
+		w.broken(copiesAreEqual, "the comparison ends with %d: %s", code, output)
 	}
 	return nil
 }
@@ -195,4 +213,46 @@ func TestRaisedRecordSizeAndAPromotionBack(t *testing.T) {
 			0s expect-damaged a s3
 		`)
 	}
+}
+
+func TestDrainKeepsTheReplicaOfASpoiledHeir(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 readable manual
+		0s spoil s2
+		0s drain s1
+		0s expect-damaged a s2
+		30s expect-owner a s1
+	`)
+}
+
+func TestDrainKeepsACopyThatDiffers(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 3}, `
+		0s share a s1 readable manual
+		0s spoil s2
+		0s copy a s2
+		10s promote a s2
+		10s verify a s1
+		0s expect-damaged a s1
+		0s drain s1
+		1m expect-damaged a s1
+	`)
+}
+
+func TestVerifyEndsWithZeroOnlyForAPresentResult(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 3}, `
+		0s share a s1 readable manual
+		0s copy a s2
+		0s copy a s3
+		10s expect-verify 0 equal a
+		0s promote a s3
+		20s expect-verify 5 former a/s2 --last
+		0s expect-verify 0 equal a
+		0s spoil s1
+		0s read-for-ever s2
+		10s expect-verify 1 differs a --timeout 20s
+		0s expect-verify 5 ended a/s2 --last
+		0s off s2
+		1m expect-verify 5 down a/s2 --last
+		0s boot s2
+	`)
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,11 +27,11 @@ func (c *replicaVerify) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
-	var failures []error
+	var wrong, unknown []error
 	var ordered []*tarnv1.Replica
 	for _, r := range copies {
 		if err := c.order(ctx, api, r); err != nil {
-			failures = append(failures, fmt.Errorf("%s: %w", a.replicaName(ctx, r.GetId()), err))
+			unknown = append(unknown, fmt.Errorf("%s: %w", a.replicaName(ctx, r.GetId()), err))
 		} else {
 			ordered = append(ordered, r)
 		}
@@ -39,21 +40,33 @@ func (c *replicaVerify) Run(ctx context.Context, a *app, api *client.Client) err
 	for _, r := range ordered {
 		name := a.replicaName(ctx, r.GetId())
 		found, err := c.await(ctx, a, r.GetId(), name)
-		if err != nil {
-			return err
+		if ctx.Err() != nil {
+			return ctx.Err()
 		}
-		all.Parts = append(all.Parts, found.GetParts()...)
-		if err := a.judgeVerification(found, name); err != nil {
-			failures = slices.Insert(failures, 0, err)
+		if all.Parts = append(all.Parts, found.GetParts()...); err != nil {
+			unknown = append(unknown, err)
+		} else if err := a.judgeVerification(found, name); command.ExitCode(err) == exitUnavailable {
+			unknown = append(unknown, err)
+		} else if err != nil {
+			wrong = append(wrong, err)
 		}
 	}
-	if err := a.PrintPlan(all); err != nil || len(failures) == 0 {
-		return err
+	return cmp.Or(a.PrintPlan(all), a.worstFailure(wrong, unknown))
+}
+
+// worstFailure warns of all failures but the one that it returns. The exit code 1 is left to those of wrong data.
+func (a *app) worstFailure(wrong, unknown []error) error {
+	all := slices.Concat(wrong, unknown)
+	if len(all) == 0 {
+		return nil
 	}
-	for _, other := range failures[1:] {
+	for _, other := range all[1:] {
 		a.Warn(command.ErrorText(other))
 	}
-	return failures[0]
+	if len(wrong) == 0 && command.ExitCode(all[0]) == exitFailure {
+		return fail(exitUnavailable, "%s", command.ErrorText(all[0]))
+	}
+	return all[0]
 }
 
 // copiesOf returns the replica that ref names, or else all copies of the share that it names.
@@ -86,7 +99,7 @@ func (c *replicaVerify) order(ctx context.Context, api *client.Client, r *tarnv1
 	return err
 }
 
-// await returns the verification of a copy once no part is pending, with the names of the files that differ.
+// await returns the verification of a copy once no part will be answered, with the names of the files that differ.
 func (c *replicaVerify) await(ctx context.Context, a *app, id, name string) (*tarnv1.Verification, error) {
 	if !c.Last {
 		a.SetPending("the comparison goes on", "`tarn replica verify "+id+" --last` shows its result")
@@ -106,7 +119,7 @@ func verificationProgress(parts []*tarnv1.VerifiedPart) progress {
 	var reading *tarnv1.ComparisonProgress
 	for _, part := range parts {
 		switch now := part.GetProgress(); {
-		case !part.GetPending():
+		case !part.GetPending(), part.GetBlocked() != "":
 			done++
 		case now.GetWaitsFor() != "":
 			p.text = display.Comparing(now)
@@ -138,7 +151,8 @@ func (a *app) judgeVerification(found *tarnv1.Verification, name string) error {
 		lines = append(lines, findings(part)...)
 	}
 	worst, id := compared.Worst(all), found.GetParts()[0].GetReplicaId()
-	if len(lines) == 0 {
+	equal := len(lines) == 0
+	if equal {
 		lines = []string{fmt.Sprintf("%s is equal to the active replica (%s, compared %s)", name, command.Plural(len(all), "dataset"), stampText(worst.GetEqualAt()))}
 	}
 	if a.ForPeople() {
@@ -149,14 +163,10 @@ func (a *app) judgeVerification(found *tarnv1.Verification, name string) error {
 		return fail(exitFailure, "%s is damaged", name).next("`tarn replica mend %s` sends it anew, and keeps the present copy aside", id)
 	case worst.GetObstacle().GetSourceUnreadable():
 		return fail(exitFailure, "the active replica cannot read all of its data, so %s may be the better one", name).next("see `tarn runbook damaged data`")
-	case !isEqual(worst):
+	case !equal:
 		return fail(exitUnavailable, "%s is not known to be equal", name).next("`tarn replica verify %s` compares it", id)
 	}
 	return nil
-}
-
-func isEqual(c *tarnv1.Comparison) bool {
-	return c.GetResult() == tarnv1.ComparisonResult_COMPARISON_RESULT_EQUAL && c.GetObstacle() == nil && !c.GetUnproven()
 }
 
 // findings returns the lines about a part that is not equal.
@@ -172,10 +182,17 @@ func findings(part *tarnv1.VerifiedPart) (lines []string) {
 		lines = append(lines, fmt.Sprintf("  %d without a name; the inodes begin with %v", unnamed, c.GetObjects()))
 	}
 	switch {
+	case part.GetBlocked() != "":
+		lines = append(lines, name+": cannot compare: "+command.Sentence(part.GetBlocked()))
+	case part.GetPending():
+		lines = append(lines, name+": a comparison has not ended yet")
 	case c.GetObstacle() != nil:
 		lines = append(lines, name+": cannot compare: "+command.Sentence(c.GetObstacle().GetText()))
-	case !isEqual(c) && !compared.Damaged(c):
+	case compared.Damaged(c):
+	case c.GetAt() == nil, c.GetUnproven():
 		lines = append(lines, name+": it has yet to be compared")
+	case part.GetFormerSource():
+		lines = append(lines, name+": it was equal to the former active replica at "+stampText(c.GetEqualAt()))
 	}
 	return lines
 }

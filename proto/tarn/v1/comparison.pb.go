@@ -100,9 +100,11 @@ type Comparison struct {
 	// Set if a later attempt could not compare the two.
 	Obstacle *ComparisonObstacle `protobuf:"bytes,8,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	// Since a promotion, increments may have spoiled files as with UNSAFE_BLOCKS. The copy is not in sync until it has been compared.
-	Unproven      bool `protobuf:"varint,9,opt,name=unproven,proto3" json:"unproven,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unproven bool `protobuf:"varint,9,opt,name=unproven,proto3" json:"unproven,omitempty"`
+	// The active replica that the result is about. Another one may be active by now.
+	SourceReplicaId string `protobuf:"bytes,10,opt,name=source_replica_id,json=sourceReplicaId,proto3" json:"source_replica_id,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Comparison) Reset() {
@@ -196,6 +198,13 @@ func (x *Comparison) GetUnproven() bool {
 		return x.Unproven
 	}
 	return false
+}
+
+func (x *Comparison) GetSourceReplicaId() string {
+	if x != nil {
+		return x.SourceReplicaId
+	}
+	return ""
 }
 
 // ComparisonObstacle is a reason against a comparison that does not pass by itself.
@@ -479,14 +488,19 @@ type VerifiedPart struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	// That of the share or member.
-	Name      string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Empty for a dataset of the tree that has no copy there.
 	ReplicaId string `protobuf:"bytes,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	// The last order has not been answered yet.
 	Pending    bool                `protobuf:"varint,4,opt,name=pending,proto3" json:"pending,omitempty"`
 	Comparison *Comparison         `protobuf:"bytes,5,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	Progress   *ComparisonProgress `protobuf:"bytes,6,opt,name=progress,proto3" json:"progress,omitempty"`
 	// With with_files: the paths that Comparison.objects have on the active replica now, as far as it has found them.
-	Files         []string `protobuf:"bytes,7,rep,name=files,proto3" json:"files,omitempty"`
+	Files []string `protobuf:"bytes,7,rep,name=files,proto3" json:"files,omitempty"`
+	// For people: why a pending order is not answered at present, or why the dataset has no copy.
+	Blocked string `protobuf:"bytes,8,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// The result is about a replica that is no longer the active one.
+	FormerSource  bool `protobuf:"varint,9,opt,name=former_source,json=formerSource,proto3" json:"former_source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -568,6 +582,20 @@ func (x *VerifiedPart) GetFiles() []string {
 		return x.Files
 	}
 	return nil
+}
+
+func (x *VerifiedPart) GetBlocked() string {
+	if x != nil {
+		return x.Blocked
+	}
+	return ""
+}
+
+func (x *VerifiedPart) GetFormerSource() bool {
+	if x != nil {
+		return x.FormerSource
+	}
+	return false
 }
 
 // PathsQuestion asks the host of an active replica for the paths of some objects.
@@ -672,7 +700,7 @@ var File_tarn_v1_comparison_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_comparison_proto_rawDesc = "" +
 	"\n" +
-	"\x18tarn/v1/comparison.proto\x12\atarn.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8b\x03\n" +
+	"\x18tarn/v1/comparison.proto\x12\atarn.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb7\x03\n" +
 	"\n" +
 	"Comparison\x121\n" +
 	"\x06result\x18\x01 \x01(\x0e2\x19.tarn.v1.ComparisonResultR\x06result\x12*\n" +
@@ -683,7 +711,9 @@ const file_tarn_v1_comparison_proto_rawDesc = "" +
 	"\aobjects\x18\x06 \x03(\x04R\aobjects\x120\n" +
 	"\x05order\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05order\x127\n" +
 	"\bobstacle\x18\b \x01(\v2\x1b.tarn.v1.ComparisonObstacleR\bobstacle\x12\x1a\n" +
-	"\bunproven\x18\t \x01(\bR\bunproven\"\xad\x01\n" +
+	"\bunproven\x18\t \x01(\bR\bunproven\x12*\n" +
+	"\x11source_replica_id\x18\n" +
+	" \x01(\tR\x0fsourceReplicaId\"\xad\x01\n" +
 	"\x12ComparisonObstacle\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12*\n" +
@@ -701,7 +731,7 @@ const file_tarn_v1_comparison_proto_rawDesc = "" +
 	"\n" +
 	"with_files\x18\x02 \x01(\bR\twithFiles\";\n" +
 	"\fVerification\x12+\n" +
-	"\x05parts\x18\x01 \x03(\v2\x15.tarn.v1.VerifiedPartR\x05parts\"\xfa\x01\n" +
+	"\x05parts\x18\x01 \x03(\v2\x15.tarn.v1.VerifiedPartR\x05parts\"\xb9\x02\n" +
 	"\fVerifiedPart\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -712,7 +742,9 @@ const file_tarn_v1_comparison_proto_rawDesc = "" +
 	"comparison\x18\x05 \x01(\v2\x13.tarn.v1.ComparisonR\n" +
 	"comparison\x127\n" +
 	"\bprogress\x18\x06 \x01(\v2\x1b.tarn.v1.ComparisonProgressR\bprogress\x12\x14\n" +
-	"\x05files\x18\a \x03(\tR\x05files\"H\n" +
+	"\x05files\x18\a \x03(\tR\x05files\x12\x18\n" +
+	"\ablocked\x18\b \x01(\tR\ablocked\x12#\n" +
+	"\rformer_source\x18\t \x01(\bR\fformerSource\"H\n" +
 	"\rPathsQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x18\n" +
