@@ -150,6 +150,6 @@ func (w *bulk) pull(ctx context.Context, plain bool, target string) error {
 	if err != nil {
 		return err
 	}
-	err = w.r.z.fs.Receive(ctx, zfs.ReceiveRequest{Target: target + "@" + p.Step.ToName}, p)
+	err = w.r.z.fs.Receive(ctx, zfs.ReceiveRequest{Target: target + "@" + p.Step.ToName, Learned: func(zfs.Blocks) error { return nil }}, p)
 	return errors.Join(err, p.Finish())
 }
