@@ -44,7 +44,8 @@ func (s *state) readProof() {
 		return
 	}
 	last := &tarnv1.Comparison{}
-	if (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal([]byte(d.Local(naming.MarkCompared)), last) != nil || last.GetAt() == nil && last.GetObstacle() == nil {
+	err := protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(d.Local(naming.MarkCompared)), last)
+	if err != nil || last.GetAt() == nil && last.GetObstacle() == nil {
 		last = nil
 	}
 	s.proof = proofOf(d.GUID, verify.ParseNotes(d.Local(naming.MarkBlocks)), last)
@@ -72,13 +73,15 @@ func (s *state) adopt(p proof) {
 func (w *Worker) proofAs(m inventory.Marks) proof {
 	s, p := &w.s, w.s.proof
 	owned := func(e *tarnv1.LineageEntry) bool { return s.hasOwned(e.GetEpoch()) }
-	switch wasCopy := s.f.received.Lasting(); {
+	wasCopy := s.f.received.Lasting()
+	wasOwner := !wasCopy && slices.ContainsFunc(s.a.GetLineage(), owned)
+	switch {
 	case m.Role == inventory.RolePrimary && wasCopy:
 		flags, _ := zfs.ParseStreamFlags(s.f.flags())
 		wasSplit := w.cfg.Can.LargeBlocks && s.f.flags() != "" && !flags.LargeBlocks
 		suspect := !s.a.GetEncrypted() && (wasSplit || p.damage != nil) // a raw stream keeps all block sizes
 		return proofOf(p.of, p.notes.Promoted(verify.Term(s.a.GetShareId(), m.Epoch), suspect), lastEqual(p.last))
-	case m.Role == inventory.RoleReplica && m.Op == "" && !wasCopy && slices.ContainsFunc(s.a.GetLineage(), owned):
+	case m.Role == inventory.RoleReplica && m.Op == "" && wasOwner:
 		return proofOf(p.of, p.notes.Demoted(), p.last)
 	}
 	return p

@@ -172,7 +172,8 @@ func (w *Worker) compareWithSource(ctx context.Context, c *comparing, req stream
 		}
 	}()
 	v.Dataset, r.snapshot = w.l.dataset(), v.GUID
-	if r.Finding, r.err = verify.Compare(w.cfg.Engine.Digests(ctx, zfs.DigestRequest{Snapshot: v, Raw: raw, Read: turn.Read}), source.Next); r.Blocks.Smallest != 0 {
+	own := w.cfg.Engine.Digests(ctx, zfs.DigestRequest{Snapshot: v, Raw: raw, Read: turn.Read})
+	if r.Finding, r.err = verify.Compare(own, source.Next); r.Blocks.Smallest != 0 {
 		r.recordSize = w.recordSize(ctx)
 	}
 	return r
@@ -254,7 +255,8 @@ func (w *Worker) isObstacle(err error) bool {
 	if isUnexplained(err) {
 		return w.comparer.retry.count > 0 && w.comparer.unexplained >= unexplainedTries
 	}
-	return slices.ContainsFunc([]error{zfs.ErrUnreadable, zfs.ErrUnsupported, zfs.ErrKey, zfs.ErrStreamRefused}, func(class error) bool { return errors.Is(err, class) })
+	lasting := []error{zfs.ErrUnreadable, zfs.ErrUnsupported, zfs.ErrKey, zfs.ErrStreamRefused}
+	return slices.ContainsFunc(lasting, func(class error) bool { return errors.Is(err, class) })
 }
 
 func isUnexplained(err error) bool {

@@ -21,7 +21,7 @@ const (
 	// digestSize is that of one digest on the wire: object, sum, block size and shape, little-endian. One of object 0 only
 	// says that the source is still reading.
 	digestSize = 8 + 8 + 4 + 1
-	// signOfLife is how often a source sends what it has.
+	// signOfLife is how often a source sends the digests that it has.
 	signOfLife = time.Second
 )
 

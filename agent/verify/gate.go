@@ -106,7 +106,8 @@ func (g *Gate) join(t *Turn, patient bool) bool {
 		place = routine
 	}
 	displaces := g.running != nil && t.urgent && !g.running.urgent
-	if !patient && (place > 0 || g.running != nil && !displaces) {
+	isNext := place == 0 && (g.running == nil || displaces)
+	if !patient && !isNext {
 		return false
 	}
 	if displaces {

@@ -57,7 +57,7 @@ func (n Notes) String() string {
 	return string(text)
 }
 
-// AsSource returns what the dataset tells its copies.
+// AsSource returns the part that the dataset tells its copies.
 func (n Notes) AsSource() Source { return Source{n.Smallest, n.Known, n.Unsure, n.Unwatched} }
 
 // Filled returns the notes of a dataset that is about to get a full stream.
