@@ -41,6 +41,9 @@ func (w *world) spoil(args []string) error {
 
 func (w *world) raiseRecordSize(args []string) error {
 	owner := w.oracle.ownerOf(w.oracle.share(args[0]))
+	if owner == nil || w.oracle.hostOf(owner) == nil {
+		return errUntrue
+	}
 	w.oracle.spoilage.raised = true
 	return w.oracle.hostOf(owner).host.pool.Load().Set(byTool, datasetName(owner), map[string]string{"recordsize": "1048576"})
 }
