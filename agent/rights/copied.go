@@ -15,7 +15,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// copiedDir, in the data directory, has an empty file for each replica that another host at home has followed. That host
+// copiedDir, in the data directory, has an empty file for each replica that another host has followed. That host
 // may have the data, and so no right to such a replica outlasts a boot.
 const copiedDir = "copied"
 
@@ -40,9 +40,9 @@ func (c *copiedReplicas) load() error {
 	return nil
 }
 
-// isFollowed reports whether another host at home may pull from a replica.
+// isFollowed reports whether another host may pull from a replica.
 func (c *copiedReplicas) isFollowed(as *tarnv1.Assignment) bool {
-	return slices.ContainsFunc(as.GetPeers(), func(p *tarnv1.Peer) bool { return p.GetHostId() != c.host && !p.GetOffsite() })
+	return slices.ContainsFunc(as.GetPeers(), func(p *tarnv1.Peer) bool { return p.GetHostId() != c.host })
 }
 
 // note records a replica that is followed. If its file cannot be written, the next call tries again.
@@ -71,7 +71,7 @@ func (s *savedRights) forget(replicaID string) {
 	}
 }
 
-// beforeStream returns nil once no boot can make this host write to a replica that another host at home is about to get.
+// beforeStream returns nil once no boot can make this host write to a replica that another host is about to get.
 func (s *savedRights) beforeStream(as *tarnv1.Assignment) error {
 	id := as.GetReplicaId()
 	if _, safe := s.copied.safe.Load(id); safe || !s.copied.isFollowed(as) {

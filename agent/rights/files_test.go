@@ -62,7 +62,7 @@ func TestRightsThatALaterBootIgnores(t *testing.T) {
 		lasts bool
 	}{
 		"alone":     {&tarnv1.Assignment{}, true},
-		"off-site":  {peer(&tarnv1.Peer{HostId: "box", Offsite: true}), true},
+		"off-site":  {peer(&tarnv1.Peer{HostId: "box", Offsite: true}), false},
 		"local":     {peer(&tarnv1.Peer{HostId: "own"}), true},
 		"at home":   {peer(&tarnv1.Peer{HostId: "other"}), false},
 		"formerly":  {&tarnv1.Assignment{}, false},

@@ -319,3 +319,15 @@ func TestFullOwnerKeepsTheStatesThatItsCopyWillPrune(t *testing.T) {
 		40s wait
 	`)
 }
+
+func TestFormerOwnerBootsAloneAfterARecovery(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, Offsite: true}, `
+		0s share a s1 dr manual
+		0s copy a box
+		40s off s1
+		5s recover a s2
+		30s isolate s1
+		0s boot s1
+		2m wait
+	`)
+}

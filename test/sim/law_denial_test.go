@@ -47,7 +47,7 @@ func (o *oracle) checkDenials() {
 			continue
 		}
 		for _, m := range slices.Concat(o.mounts, o.givenBack) {
-			if !o.isExcused(m) && strings.Contains(m.machine.host.clientsOf(m.path), client) {
+			if strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(deniedStaysOut, "%s reads %s on %s", client, o.nameOf(m.share), m.machine.name)
 			}
 		}

@@ -16,6 +16,9 @@ type promise struct {
 	holds func(*service, *tarnv1.Share, *shareFacts) bool
 }
 
+// admissionTime is how long a host may be refused as a new boot.
+const admissionTime = 45 * time.Second
+
 var promises = []promise{
 	{"its owner reaches the leader", time.Minute, (*service).ownerIsLed},
 	{"its owner reaches all copies, or needs none", 30 * time.Second, (*service).goesOnWithoutLeader},
@@ -48,9 +51,6 @@ type hostFacts struct {
 	unsure bool
 	// admittedBoot is the last boot that a leader has admitted, and nodeBoot the last in which the host reached any node.
 	admittedBoot, nodeBoot int
-	// bootedBesideLeader is set if the host has reached a quorum of all nodes ever since its boot.
-	bootedBesideLeader bool
-	boots              int
 	// heardAt is when a leader last had certainly heard the agent. lagLostAt is when the agent last ended before the
 	// present leader may have heard it, so that nobody knows the lag of its copies.
 	heardAt, lagLostAt time.Time
@@ -125,11 +125,8 @@ func (s *service) observeHost(m *machine) {
 	if f.led.lasts(learningTime) && time.Since(s.nodesChanged) >= learningTime {
 		f.heardAt = time.Now()
 	}
-	f.bootedBesideLeader = (f.bootedBesideLeader || f.boots != m.boots) && led && len(s.w.quorum()) == len(s.w.nodes) && s.nodesChanged.Before(m.booted.Add(-time.Minute))
-	f.boots = m.boots
-	if f.led.note(led); f.led.lasts(refusalTime) {
+	if f.led.note(led); f.led.lasts(admissionTime) {
 		f.admittedBoot, f.unsure = m.boots, false
-		s.w.oracle.forgetTold(m)
 	}
 	if s.w.reachesANode(m) {
 		f.nodeBoot, f.unsure = m.boots, f.admittedBoot != m.boots

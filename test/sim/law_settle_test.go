@@ -190,11 +190,6 @@ func (w *world) checkSettled() ([]*tarnv1.Problem, error) {
 	if unsettled != nil {
 		return nil, unsettled
 	}
-	for _, m := range w.oracle.mounts {
-		if m.writable && w.oracle.isExcused(m) {
-			return nil, fmt.Errorf("%s still takes writes", m.machine.name)
-		}
-	}
 	if err := cmp.Or(w.checkTreesFollowed(), w.oracle.checkUsersSnapshots()); err != nil {
 		return nil, err
 	}

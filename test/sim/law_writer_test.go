@@ -2,19 +2,9 @@ package sim
 
 import (
 	"cmp"
-	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// refusalTime is how long a host that was given up may write on once it reaches the leader.
-const refusalTime = 45 * time.Second
-
-// formerOwner is a replica that a recovery has replaced. The manual says that its host writes again if it boots alone.
-type formerOwner struct {
-	machine *machine
-	replica string
-}
 
 // lookAtWriters checks that each share and each group has at most one writer, and that no later epoch has another owner.
 func (o *oracle) lookAtWriters() {
@@ -23,7 +13,7 @@ func (o *oracle) lookAtWriters() {
 	o.noteEarlyTakeover()
 	writers := map[string]mount{}
 	for _, m := range o.mounts {
-		if !m.writable || o.isExcused(m) {
+		if !m.writable {
 			continue
 		}
 		share, known := o.log.Share(m.share)
@@ -42,7 +32,6 @@ func (o *oracle) lookAtWriters() {
 func (o *oracle) recovers(group *tarnv1.Share, plan *tarnv1.RecoveredShare) {
 	for _, s := range o.membersOf(group) {
 		owner, moment := o.ownerOf(s), cmp.Or(rowOf(plan, s).GetState().GetTakenAt(), plan.GetMoment())
-		o.givenUp[formerOwner{o.hostOf(owner), owner.GetId()}] = true
 		o.ledgerOf(s.GetId()).recovery = &recovery{moment: moment.AsTime(), from: owner.GetId()}
 	}
 }
@@ -63,21 +52,4 @@ func rowOf(plan *tarnv1.RecoveredShare, s *tarnv1.Share) *tarnv1.RecoveredDatase
 		}
 	}
 	return nil
-}
-
-// isExcused reports whether a mount is that of a former owner which no node can have told of the recovery.
-func (o *oracle) isExcused(m mount) bool {
-	if _, stays := o.log.Replica(m.replica); stays || !o.givenUp[formerOwner{m.machine, m.replica}] {
-		return false
-	}
-	return !o.service.hosts[m.machine].bootedBesideLeader
-}
-
-// forgetTold ends the excuse of a host that has been with the leader long enough to be refused, and to note that on its disk.
-func (o *oracle) forgetTold(m *machine) {
-	for former := range o.givenUp {
-		if _, stays := o.log.Replica(former.replica); former.machine == m && !stays {
-			delete(o.givenUp, former)
-		}
-	}
 }

@@ -46,10 +46,6 @@ func (o *oracle) write() {
 			continue
 		}
 		l, present := o.ledgerOf(m.share), o.versionIn(m.machine, m.dataset)
-		if o.isExcused(m) {
-			o.versions.write(m, present, o.versions.edit(o.random, present))
-			continue
-		}
 		if l.writer != m || time.Since(l.servedUntil) > tick {
 			l.servedSince = time.Now()
 		}

@@ -105,7 +105,7 @@ func (o *oracle) notePolicies() {
 		}
 		present := all[len(all)-1]
 		for _, m := range o.w.hosts {
-			if o.service.hasHeard(m, present.since) && o.service.hosts[m].led.lasts(refusalTime) { // it may wait to be admitted
+			if o.service.hasHeard(m, present.since) && o.service.hosts[m].led.lasts(admissionTime) { // it may wait to be admitted
 				if !present.known[m] {
 					present.known[m], present.learned = true, time.Now()
 				}

@@ -122,7 +122,7 @@ func createDataset(pool *memzfs.Host, name string) error {
 // serverOf returns the host that takes writes to a dataset of a share, or nil.
 func (w *world) serverOf(dataset string) *machine {
 	for _, m := range w.oracle.mounts {
-		if m.writable && m.dataset == poolName+"/"+dataset && !w.oracle.isExcused(m) {
+		if m.writable && m.dataset == poolName+"/"+dataset {
 			return m.machine
 		}
 	}
