@@ -25,14 +25,13 @@ const detachPatience = time.Second
 // Fence detaches each mount of the dataset in this mount namespace with MNT_DETACH, which succeeds
 // without waiting even if files are open. With the kernel module it then sets readonly=on, which also
 // blocks writes through files that are already open: on OpenZFS 2.3, write, truncate, fallocate and
-// attribute changes fail with EROFS. Writes to a shared mapping still reach the disk, so readonly=on
-// does not prove that writes have stopped. Only a successful Host.Unmount does, because it returns
-// ErrBusy while the kernel has the filesystem open anywhere.
+// attribute changes fail with EROFS. Writes to a shared mapping still reach the disk, and on zfs-fuse
+// those to any open file. So Fence kills the processes that have one, except for the NFS server, whose
+// clients agent/export.Sever cuts off. Only a successful Host.Unmount proves that the kernel has closed
+// the filesystem everywhere.
 //
-// On zfs-fuse, readonly=on only blocks new opens, so local processes can write to the detached
-// filesystem until they close their files. Fence marks the dataset with propDetached, and Host.Unmount
-// returns ErrBusy until the files are closed. Meanwhile this process keeps a mountRef on the
-// filesystem. NFS clients are cut off separately, by agent/export.Sever.
+// On zfs-fuse, Fence marks a dataset that is still in use with propDetached, and Host.Unmount returns
+// ErrBusy until the files are closed. Meanwhile this process keeps a mountRef on the filesystem.
 //
 // A concurrent Mount may take effect after Fence.
 func Fence(ctx context.Context, dataset string) error {
@@ -43,6 +42,7 @@ func Fence(ctx context.Context, dataset string) error {
 	if KernelModule() { // a stuck mount must not keep the dataset writable
 		defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop()
 	}
+	before, unread := mounts.Read()
 	inside, outside := mountsBelow(dataset)
 	below := detachAll(ctx, inside, anyMount)
 	inUse, err := detachInTime(ctx, dataset, anyMount)
@@ -52,7 +52,8 @@ func Fence(ctx context.Context, dataset string) error {
 		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))
 	}
 	outside, unknown := withoutSpared(ctx, outside)
-	return errors.Join(below, err, unknown, detachAll(ctx, outside, anyMount))
+	err = errors.Join(unread, below, err, unknown, detachAll(ctx, outside, anyMount))
+	return errors.Join(err, killWriters(ctx, slices.Concat([]string{dataset}, inside, outside), before))
 }
 
 // PropSpared is a user property. Fence leaves the datasets that have or inherit it mounted, unless they are mounted

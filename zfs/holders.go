@@ -142,12 +142,16 @@ func deviceHolders(device string) []string {
 	})
 }
 
-// isOn reports whether a link in /proc leads to a file on a device. Unlike a stat, it does not ask an NFS server, which
-// may not answer.
-func isOn(link, device string) bool {
+func isOn(link, device string) bool { return device != "" && deviceBehind(link) == device }
+
+// deviceBehind returns the device of the file that a link in /proc leads to, or "". Unlike a stat, it does not ask an NFS
+// server, which may not answer.
+func deviceBehind(link string) string {
 	var st unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, 0, &st)
-	return err == nil && fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) == device
+	if unix.Statx(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC, 0, &st) != nil {
+		return ""
+	}
+	return fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor)
 }
 
 // mountRefsOf returns the /proc/PID/fd links of the mountRefs on the filesystem with a device number.
@@ -180,14 +184,24 @@ func processes(match func(link string) bool) []string {
 	return list
 }
 
-// processLooks limits how often allProcesses rereads /proc for new processes.
+// processLooks limits how often allPids rereads /proc for new processes.
 const processLooks = 20
 
-// allProcesses iterates over all processes and their procLinks. It rereads /proc until no new process
-// appears, because a child forked during the scan may have inherited files from a parent that exited
-// before it was examined.
+// allProcesses iterates over all processes and their procLinks.
 func allProcesses() iter.Seq2[int, []string] {
 	return func(yield func(int, []string) bool) {
+		for pid := range allPids() {
+			if !yield(pid, procLinks(filepath.Join("/proc", strconv.Itoa(pid)))) {
+				return
+			}
+		}
+	}
+}
+
+// allPids iterates over all processes. It rereads /proc until no new process appears, because a child forked during the
+// scan may have inherited files from a parent that exited before it was examined.
+func allPids() iter.Seq[int] {
+	return func(yield func(int) bool) {
 		seen := map[string]bool{}
 		for look, more := 0, true; more && look < processLooks; look++ {
 			procs, _ := os.ReadDir("/proc") // an unreadable /proc counts as empty
@@ -198,7 +212,7 @@ func allProcesses() iter.Seq2[int, []string] {
 					continue
 				}
 				seen[e.Name()], more = true, true
-				if !yield(pid, procLinks(filepath.Join("/proc", e.Name()))) {
+				if !yield(pid) {
 					return
 				}
 			}

@@ -3,12 +3,10 @@ package zfs
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"tarn/internal/mounts"
@@ -95,8 +93,7 @@ func (s *namespaceSearch) writable(own []string) (found []string) {
 
 // FenceWritable sets readonly=on, and detaches the writable mounts of a dataset and of those that are mounted inside it,
 // as Fence does. Read-only mounts stay, unless they lie in a detached one. With the kernel module the property also
-// stops the writes in other namespaces and through open files. zfs-fuse cannot stop those, so there the processes that
-// have a file open for writing are killed.
+// stops the writes in other namespaces and through open files. The processes that could still write are killed.
 func (h *Host) FenceWritable(ctx context.Context, name string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "unmount", &err)()
 	if err := h.allow(ctx, "fence", name); err != nil {
@@ -120,28 +117,10 @@ func FenceWritable(ctx context.Context, dataset string) error {
 	wasWritable := selection(func(m *mounts.Mount) bool { return open[m.ID] })
 	own := wasWritable.of(dataset, table)
 	if len(own) == 0 {
-		return errors.Join(unread, readOnly())
+		return errors.Join(unread, readOnly(), killWriters(ctx, []string{dataset}, table))
 	}
 	defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop() // a stuck mount must not keep it writable
 	inside, _ := mountsBelow(dataset)
-	err := errors.Join(detachAll(ctx, append(inside, dataset), wasWritable), readOnly())
-	if own[0].fuse {
-		killWriters(own[0].device)
-	}
-	return err
-}
-
-// killWriters kills the other processes that have a file open for writing on a device.
-func killWriters(device string) {
-	for pid, links := range allProcesses() {
-		if pid != os.Getpid() && slices.ContainsFunc(links, func(link string) bool { return writes(link) && isOn(link, device) }) {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
-		}
-	}
-}
-
-// writes reports whether a link in /proc/PID/fd is that of a file which is open for writing. Its mode says so (proc_pid_fd(5)).
-func writes(link string) bool {
-	info, err := os.Lstat(link)
-	return err == nil && strings.Contains(link, "/fd/") && info.Mode().Perm()&0o200 != 0
+	all := append(inside, dataset)
+	return errors.Join(detachAll(ctx, all, wasWritable), readOnly(), killWriters(ctx, all, table))
 }

@@ -14,7 +14,7 @@ import (
 
 // closesLate opens a file in the directory $1, kills its agent with the command that follows, and closes the file a
 // moment after the fence.
-const closesLate = `dir=$1; shift; exec 3>"$dir/open"; "$@" 3>&-
+const closesLate = `dir=$1; shift; : >"$dir/open"; exec 3<"$dir/open"; "$@" 3<&-
 while grep -q " $dir " /proc/self/mounts; do sleep 0.05; done; sleep 0.4`
 
 // zfs-fuse hangs if the last file of a detached mount is closed after the dead-man has ended.
