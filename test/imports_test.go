@@ -134,7 +134,7 @@ var arrows = map[string][]string{
 		"agent/adoption", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/properties",
 		"agent/replicate", "agent/retention", "agent/stream", "proto/tarn/v1", "zfs",
 	},
-	"agent/datasethome": {"agent/inplace", "agent/inventory", "agent/naming", "zfs"},
+	"agent/datasethome": {"agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "zfs"},
 	"agent/inplace":     {"agent/naming", "zfs"},
 	"agent/units":       {"zfs"},
 	"agent/treediff":    {"agent/inplace", "agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},

@@ -39,15 +39,17 @@ type Property struct {
 // Native property names that both engines implement. User properties have a
 // colon in their name, lower case, at most 256 bytes; values at most 8 KiB.
 const (
-	PropQuota      = "quota"      // bytes, "none" or "0" for no limit
-	PropRefQuota   = "refquota"   // like quota, but snapshots do not count
-	PropReadOnly   = "readonly"   // on or off
-	PropCanMount   = "canmount"   // on, off or noauto
-	PropMountpoint = "mountpoint" // absolute path, or none
-	PropATime      = "atime"      // on or off; dirzfs never keeps access times
-	PropRecordSize = "recordsize"
-	PropOverlay    = "overlay" // off: not mounted over a directory that has files; OpenZFS
-	PropZoned      = "zoned"   // on: mounted by a container, not by this host
+	PropQuota          = "quota"    // bytes, "none" or "0" for no limit
+	PropRefQuota       = "refquota" // like quota, but snapshots do not count
+	PropReservation    = "reservation"
+	PropRefReservation = "refreservation"
+	PropReadOnly       = "readonly"   // on or off
+	PropCanMount       = "canmount"   // on, off or noauto
+	PropMountpoint     = "mountpoint" // absolute path, or none
+	PropATime          = "atime"      // on or off; dirzfs never keeps access times
+	PropRecordSize     = "recordsize"
+	PropOverlay        = "overlay" // off: not mounted over a directory that has files; OpenZFS
+	PropZoned          = "zoned"   // on: mounted by a container, not by this host
 
 	// PropVolMode is none for a volume without a device. Properties that include it are taken to be for a volume, and
 	// those among them that only filesystems have are left out.

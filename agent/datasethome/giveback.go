@@ -3,14 +3,17 @@ package datasethome
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	"tarn/zfs"
 )
 
@@ -26,7 +29,7 @@ func (h belowBase) GiveBack(ctx context.Context, d zfs.Dataset, name string) (_ 
 	if d, err = h.Engine.Dataset(ctx, name); err != nil || d.Local(naming.MarkReplica) == released {
 		return d, err
 	}
-	if err := cmp.Or(h.restoreMountUnit(ctx, d), h.restoreProperties(ctx, d)); err != nil {
+	if err := cmp.Or(h.restoreMountUnit(ctx, d), h.restoreProperties(ctx, d), h.restoreQuotas(ctx, d)); err != nil {
 		return d, err
 	}
 	return d, h.Engine.Set(ctx, name, map[string]string{naming.MarkReplica: released})
@@ -81,7 +84,7 @@ func (h belowBase) restoreProperties(ctx context.Context, d zfs.Dataset) error {
 	if !adopted || h.Dataset != "" && d.Mounted { // setting or inheriting a mountpoint unmounts the dataset, even if the value stays the same
 		staying = append(staying, zfs.PropMountpoint)
 	}
-	if d.Local(naming.MarkTree) != "" { // its quotas were never tarn's
+	if d.Local(naming.MarkTree) != "" { // see restoreQuotas
 		staying = append(staying, zfs.PropQuota, zfs.PropRefQuota)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(staying, name) || before.Props[name] != "" })
@@ -93,6 +96,21 @@ func (h belowBase) restoreProperties(ctx context.Context, d zfs.Dataset) error {
 	}
 	for _, name := range names {
 		if err := h.reset(ctx, d.Name, name); err != nil {
+			return fmt.Errorf("put property %s back: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// restoreQuotas sets the share's quotas that are not in force on the dataset. It leaves out those that do not fit.
+func (h belowBase) restoreQuotas(ctx context.Context, d zfs.Dataset) error {
+	waiting := properties.Waiting(d)
+	for _, name := range properties.QuotaNames() {
+		if waiting[name] == 0 {
+			continue
+		}
+		err := h.Engine.Set(ctx, d.Name, map[string]string{name: strconv.FormatInt(waiting[name], 10)})
+		if err != nil && !errors.Is(err, zfs.ErrNoSpace) && !errors.Is(err, zfs.ErrQuota) && !errors.Is(err, zfs.ErrInvalid) {
 			return fmt.Errorf("put property %s back: %w", name, err)
 		}
 	}

@@ -39,7 +39,7 @@ type Home interface {
 	// PutAside renames the dataset. Succeed gives its successor the children that went with it.
 	PutAside(ctx context.Context, to string) error
 	Succeed(ctx context.Context, aside string) error
-	// CarryProperties moves to the successor the local properties that are not replicated, such as quotas.
+	// CarryProperties moves to the successor the local properties that are not replicated, such as dedup.
 	CarryProperties(ctx context.Context, aside string) error
 
 	// Adopt makes d, whose Original is recorded, the replica's dataset with the given marks.

@@ -18,9 +18,7 @@ import (
 // The agent may not set the properties that steer other programs of its host. Root sets them in these tasks.
 
 // carried are the native properties that belong to a dataset on its host, besides those that tarn controls.
-var carried = []string{
-	zfs.PropQuota, zfs.PropRefQuota, "reservation", "refreservation", "filesystem_limit", "snapshot_limit", "dedup", "special_small_blocks",
-}
+var carried = []string{"filesystem_limit", "snapshot_limit", "dedup", "special_small_blocks"}
 
 func isCarried(name string, p zfs.Property) bool {
 	if !zfs.IsUserProperty(name) {
@@ -31,8 +29,8 @@ func isCarried(name string, p zfs.Property) bool {
 
 func isOwn(p zfs.Property) bool { return p.Source == zfs.SourceLocal || p.Source == zfs.SourceReceived }
 
-// carry implements Carry. The divergent copy loses the properties, so that it reserves no space and no other
-// tool takes it for the live dataset.
+// carry implements Carry. The divergent copy loses the user properties, so that no other tool takes it for the live
+// dataset.
 func (s *Store) carry(ctx context.Context, replica, aside string) error {
 	if err := s.checkAside(replica, aside); err != nil {
 		return err
@@ -40,15 +38,9 @@ func (s *Store) carry(ctx context.Context, replica, aside string) error {
 	e, to := s.cfg.Engine, cmp.Or(s.records()[replica].Dataset, path.Join(path.Dir(path.Dir(aside)), replica))
 	all, err := e.AllProperties(ctx, aside, false)
 	own := all[aside]
-	if quota, refquota, lifted := strings.Cut(own[naming.MarkQuotas].Value, " "); lifted {
-		own[zfs.PropQuota], own[zfs.PropRefQuota] = zfs.Property{Value: quota, Source: zfs.SourceLocal}, zfs.Property{Value: refquota, Source: zfs.SourceLocal}
-	}
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		if !isCarried(name, own[name]) {
 			continue
-		}
-		if strings.HasSuffix(name, "reservation") { // the pool may have no room for both
-			err = errors.Join(err, e.Set(ctx, aside, map[string]string{name: "none"}))
 		}
 		failed := e.Set(ctx, to, map[string]string{name: own[name].Value})
 		if failed == nil && zfs.IsUserProperty(name) {

@@ -38,8 +38,6 @@ const (
 	// MarkFormer is the name that a divergent copy had, and MarkReason why it was put aside.
 	MarkFormer = "tarn:former"
 	MarkReason = "tarn:reason"
-	// MarkQuotas holds the quota and the refquota that a dataset had before they were lifted to put it aside.
-	MarkQuotas = "tarn:quotas"
 	// MarkPlace is the agent's base, on a dataset in place. Several agents may share a pool.
 	MarkPlace = "tarn:place"
 	// MarkMoment is a time, in seconds since 1970, of which all copies of the dataset's group on this pool have the state.

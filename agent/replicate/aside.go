@@ -2,7 +2,6 @@ package replicate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	"tarn/zfs"
 )
 
@@ -19,28 +19,11 @@ import (
 // pull detects the divergence by GUID.
 func (w *Worker) sealHead(ctx context.Context) error {
 	full := w.l.dataset() + "@" + w.unusedSnapshotName(naming.DivergentPrefix+strconv.FormatUint(w.s.writtenEpoch(w.s.f.marks), 10))
-	err := w.cfg.Engine.Snapshot(ctx, full)
-	if errors.Is(err, zfs.ErrQuota) { // a dataset that is being put aside needs no quota
-		if err = w.liftQuotas(ctx, *w.s.f.ds); err == nil {
-			err = w.cfg.Engine.Snapshot(ctx, full)
-		}
-	}
-	if err != nil {
+	if err := w.despiteQuotas(ctx, func() error { return w.cfg.Engine.Snapshot(ctx, full) }); err != nil {
 		return err
 	}
 	w.s.modified, w.s.wantPull = false, true
 	return w.cfg.Engine.Hold(ctx, naming.HoldDivergent, full)
-}
-
-// liftQuotas removes the quotas of a dataset that is being put aside, and records them for its successor.
-func (w *Worker) liftQuotas(ctx context.Context, d zfs.Dataset) error {
-	if d.Quota+d.RefQuota == 0 {
-		return nil
-	}
-	if err := w.cfg.Engine.Set(ctx, d.Name, map[string]string{naming.MarkQuotas: fmt.Sprint(d.Quota, " ", d.RefQuota)}); err != nil {
-		return err
-	}
-	return w.cfg.Engine.Set(ctx, d.Name, unlimited())
 }
 
 // whyAside returns the value of naming.MarkReason for the replica's dataset.
@@ -211,6 +194,9 @@ func (w *Worker) withSuccessorProps(ctx context.Context, former zfs.Dataset, clo
 			props[mark] = value
 		}
 	}
+	if quotas := w.s.shareQuotas(former); len(quotas) > 0 {
+		props[properties.QuotaMark] = quotas.String()
+	}
 	return w.withLocalProps(ctx, former.Name, props, clone)
 }
 
@@ -239,7 +225,8 @@ func (w *Worker) finishAside(ctx context.Context) error {
 		if err := w.succeed(ctx, w.s.f.moved.Name); err != nil {
 			return err
 		}
-	} else if err := w.liftQuotas(ctx, *w.s.f.moved); err != nil {
+	}
+	if err := w.liftQuotas(ctx, *w.s.f.moved, properties.InForce(*w.s.f.moved)); err != nil {
 		return err
 	}
 	if moved := *w.s.f.moved; !moved.Volume && (moved.Local(naming.MarkWas) != "" || w.s.inPlace()) { // mounted at the adopted path, it would hide the replica
@@ -250,6 +237,6 @@ func (w *Worker) finishAside(ctx context.Context) error {
 	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, datasethome.Fit(map[string]string{
 		naming.MarkRole: inventory.RoleDivergent, naming.MarkOp: inventory.NoOp, naming.MarkSince: time.Now().UTC().Format(time.RFC3339), naming.MarkBase: w.s.f.common().String(),
 		naming.MarkEpoch: strconv.FormatUint(w.s.writtenEpoch(inventory.MarksOf(*w.s.f.moved)), 10),
-		zfs.PropQuota:    none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
+		zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
 	}, *w.s.f.moved))
 }

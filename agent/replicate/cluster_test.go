@@ -44,6 +44,7 @@ type cluster struct {
 
 	t     *testing.T
 	share string
+	group string // "" for a single share
 	hosts []*testHost
 	mu    sync.Mutex
 	ping  chan struct{} // closed at every report
@@ -369,6 +370,7 @@ func (h *testHost) assignment(role tarnv1.Role, epoch uint64) *tarnv1.Assignment
 		ReplicaId: h.replica, ShareId: h.c.share, Pool: h.pool, Role: role, Epoch: epoch,
 		Exports: &tarnv1.Exports{Revision: 1}, SizeGib: 1, Cadence: durationpb.New(cadenceOf(h.fs)),
 		ReplicationType: tarnv1.ReplicationType_REPLICATION_TYPE_READABLE, Encrypted: h.c.encrypted, Dataset: h.place, Path: h.path,
+		GroupId: h.c.group, NoQuota: h.c.group != "",
 	}
 }
 

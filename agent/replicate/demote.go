@@ -23,7 +23,7 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	}
 	name := w.l.dataset() + "@" + w.unusedSnapshotName(naming.Final(s.a.GetEpoch(), time.Now()))
 	s.froze, s.previous = s.f.ds.Written, s.f.versions.Newest().GUID
-	if err := w.cfg.Team.snapshot(ctx, w, name); err != nil {
+	if err := w.despiteQuotas(ctx, func() error { return w.cfg.Team.snapshot(ctx, w, name) }); err != nil {
 		return err
 	}
 	asked := inventory.Now()

@@ -46,7 +46,13 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.readKey(ctx)
 	case doCheckSecrets:
 		return w.checkSecrets(ctx)
-	case doMount, doUnmount, doWritable, doReadOnly, doMark, doKeepFlags, doQuota:
+	case doSetQuotas:
+		return w.setQuotas(ctx)
+	case doLiftQuotas:
+		return w.liftQuotas(ctx, *w.s.f.ds, w.s.quotasToLift())
+	case doMarkQuotas:
+		return w.markQuotas(ctx, *w.s.f.ds, w.s.quotaMark())
+	case doMount, doUnmount, doWritable, doReadOnly, doMark, doKeepFlags, doResize:
 		return w.change(ctx, a)
 	}
 	w.stale = true
@@ -213,8 +219,8 @@ func (w *Worker) change(ctx context.Context, a action) error {
 			return err
 		}
 		w.stale = true
-	case doQuota:
-		return w.setQuota(ctx, name)
+	case doResize:
+		return w.resize(ctx, name)
 	}
 	return nil
 }
@@ -281,10 +287,9 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	return w.home().Unmount(ctx, name, force)
 }
 
-// setQuota sets the refquota of an active replica to the share's size. It removes the quotas of a
-// secondary, whose older snapshots could otherwise make it reject data that fitted at the source.
-func (w *Worker) setQuota(ctx context.Context, name string) error {
-	if w.s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE || w.s.a.GetNoQuota() {
+// resize sets the refquota of an active replica to the share's size, if that is enforced.
+func (w *Worker) resize(ctx context.Context, name string) error {
+	if w.s.a.GetNoQuota() {
 		if err := w.cfg.Engine.Set(ctx, name, unlimited()); err != nil {
 			return err
 		}
@@ -297,7 +302,7 @@ func (w *Worker) setQuota(ctx context.Context, name string) error {
 		delete(props, zfs.PropQuota)
 	}
 	err := w.cfg.Engine.Set(ctx, name, props)
-	if errors.Is(err, zfs.ErrNoSpace) || errors.Is(err, zfs.ErrQuota) {
+	if lacksRoom(err) {
 		w.s.sizeRefused = want
 		return nil
 	}

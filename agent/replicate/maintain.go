@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -153,9 +155,10 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 	if ds == nil || w.s.pulling || !begun.After(w.s.changedAt) {
 		return false
 	}
-	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) || d.Quota != ds.Quota || d.RefQuota != ds.RefQuota ||
+	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) ||
+		!maps.Equal(properties.InForce(d), properties.InForce(*ds)) || quotaMarkOf(d) != quotaMarkOf(*ds) ||
 		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks ||
-		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot || d.RefReservation != ds.RefReservation ||
+		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot ||
 		inventory.TakenUpTo(d) != w.s.f.taken
 }
 

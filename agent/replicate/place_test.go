@@ -44,7 +44,10 @@ func (h *testHost) peek() zfs.Dataset {
 
 // pairInPlace adopts a dataset in place, and gives it a new copy whose parent does not exist yet.
 func pairInPlace(t *testing.T, on maker) (c *cluster, a, b *testHost) {
-	c = newClusterOn(t, on, 2)
+	return newClusterOn(t, on, 2).adoptInPlace()
+}
+
+func (c *cluster) adoptInPlace() (_ *cluster, a, b *testHost) {
 	a, b = c.hosts[0], c.hosts[1]
 	a.foreign(foreignName)
 	a.inPlace(foreignName, "/"+foreignName)

@@ -89,10 +89,10 @@ func (s *state) turnPatience(old *tarnv1.Assignment, members int) time.Duration 
 }
 
 // awaitStart keeps the members of a new owner in step. All are marked before the first one mounts, and all are mounted
-// before the first one exports. It reports whether it has waited, after which the action has to be decided anew. A
+// before the first one gets its quotas or exports. It reports whether it has waited, after which the action has to be decided anew. A
 // change of the lease or the assignment ends the wait, so that it never delays fencing.
 func (w *Worker) awaitStart(ctx context.Context, k kind, lease <-chan struct{}) bool {
-	s, ok := map[kind]stage{doMount: mounting, doExport: exporting}[k]
+	s, ok := map[kind]stage{doMount: mounting, doSetQuotas: exporting, doExport: exporting}[k]
 	if !ok {
 		return false
 	}

@@ -26,7 +26,7 @@ func (h *testHost) set(props map[string]string) {
 func (h *testHost) list() {
 	h.c.t.Helper()
 	begun := time.Now()
-	all, err := h.fs.AllProperties(h.c.t.Context(), h.root(), true)
+	all, err := h.fs.AllProperties(h.c.t.Context(), h.pool, true)
 	h.c.must(err)
 	h.worker.SeeProperties(all[h.dataset()], all[h.root()], begun)
 }

@@ -256,7 +256,7 @@ func streamBroke(err error) bool {
 // explainQuota adds the name of a parent dataset with a quota to a receive's out-of-space error. ZFS reports
 // only that there is no space when such a quota is reached, although the pool may have plenty.
 func (w *Worker) explainQuota(ctx context.Context, target string, err error) error {
-	if !errors.Is(err, zfs.ErrNoSpace) && !errors.Is(err, zfs.ErrQuota) {
+	if !lacksRoom(err) {
 		return err
 	}
 	for above := path.Dir(target); above != "."; above = path.Dir(above) {

@@ -72,11 +72,10 @@ const skipAfter = 10 * time.Second
 // offerToSkip makes every other pull offer to skip a snapshot that has just found no room. So a state is never
 // skipped because of an old failure.
 func (w *Worker) offerToSkip(k kind, r pullResult) {
-	full := func(err error) bool { return errors.Is(err, zfs.ErrNoSpace) || errors.Is(err, zfs.ErrQuota) }
 	switch f := w.failures[k]; {
 	case r.offered && errors.Is(r.err, zfs.ErrTokenInvalid): // the source accepts once the partial receive is discarded
 		f.until = time.Time{}
-	case !r.offered && full(r.err) && r.step.Behind > 1 && time.Since(f.since) >= skipAfter && !w.s.a.GetRecovering():
+	case !r.offered && lacksRoom(r.err) && r.step.Behind > 1 && time.Since(f.since) >= skipAfter && !w.s.a.GetRecovering():
 		w.unfit, f.until = r.step.To, time.Time{}
 	default:
 		w.unfit = 0

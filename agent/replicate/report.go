@@ -290,7 +290,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	case w.key.file.misfit != nil && w.s.f.ds != nil:
 		return w.keyReport()
 	default:
-		return cmp.Or(w.treeReport(), w.childReport(), w.propertiesReport())
+		return cmp.Or(w.treeReport(), w.childReport(), w.quotaReport(), w.propertiesReport())
 	}
 	code, sentence := explain(of, worst.err)
 	if code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE {

@@ -60,6 +60,7 @@ func (w *Worker) leave() {
 func (w *Worker) round(ctx context.Context) {
 	begun := time.Now()
 	w.begun = begun
+	w.retryQuotas()
 	for ctx.Err() == nil {
 		w.loadAssignment()
 		if w.s.a == nil || w.awaitTurn() {

@@ -262,7 +262,8 @@ func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) 
 	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == inplace.Source {
 		values[zfs.PropRecorded] = properties.Record(w.l.dataset(), own)
 	}
-	return w.cfg.Board.SetProperties(w.cfg.ReplicaID, values), beyond
+	quotas := properties.QuotasOf(own, w.newestAssignment().GetGroupId() != "")
+	return w.cfg.Board.SetProperties(w.cfg.ReplicaID, values, quotas.String()), beyond
 }
 
 // serveProperties reads the share's properties for a secondary's request. It may be called concurrently

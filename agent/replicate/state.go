@@ -145,7 +145,8 @@ type episode struct {
 	deadToken bool
 
 	// sizeRefused is a size in bytes that ZFS rejected because the data is larger.
-	sizeRefused int64
+	sizeRefused  int64
+	quotaRefusal quotaRefusal
 
 	// These fields describe the dataset to adopt. compared means that it has a common snapshot with
 	// the source, and unrelated that it has none. formerFree means that its unmount has succeeded.

@@ -14,23 +14,25 @@ const maxPropertiesBody = 8 << 20
 
 // Properties are the ZFS properties that a source's copies shall have.
 type Properties struct {
-	// Serial changes whenever Values do. The source's heads include it, so that followers know when to
+	// Serial changes whenever Values or Quotas do. The source's heads include it, so that followers know when to
 	// fetch the properties again.
 	Serial uint64 `json:"serial"`
 	// Values are untrusted input. They are nil if the source's Grant has no Properties.
 	Values map[string]string `json:"values"`
+	// Quotas are the share's quotas and reservations, which copies only record. They are untrusted, and "" if unknown.
+	Quotas string `json:"quotas,omitempty"`
 }
 
 // SetProperties records the properties of a source replica and returns them with their serial. The
 // board retains the map values.
-func (b *Board) SetProperties(replicaID string, values map[string]string) Properties {
+func (b *Board) SetProperties(replicaID string, values map[string]string, quotas string) Properties {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if old, ok := b.properties[replicaID]; ok && maps.Equal(old.Values, values) {
+	if old, ok := b.properties[replicaID]; ok && maps.Equal(old.Values, values) && old.Quotas == quotas {
 		return old
 	}
 	b.generation++
-	next := Properties{Serial: b.boot + b.generation, Values: values}
+	next := Properties{Serial: b.boot + b.generation, Values: values, Quotas: quotas}
 	b.properties[replicaID] = next
 	if p := b.entries[replicaID]; p != nil {
 		p.head.properties, p.generation = next.Serial, b.generation

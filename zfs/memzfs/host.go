@@ -194,6 +194,8 @@ func (h *Host) show(d *dataset) zfs.Dataset {
 	if q := d.props[zfs.PropRefQuota]; q != "" && q != "none" {
 		_, _ = fmt.Sscan(q, &out.RefQuota)
 	}
+	_, _ = fmt.Sscan(d.props[zfs.PropReservation], &out.Reservation)
+	_, _ = fmt.Sscan(d.props[zfs.PropRefReservation], &out.RefReservation)
 	d.showKey(&out)
 	for k, p := range h.properties(d) {
 		if strings.Contains(k, ":") {

@@ -122,7 +122,7 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) er
 				d.resized = !h.readOnly(d)
 			}
 			maps.Copy(d.props, props)
-			for _, limit := range []string{zfs.PropQuota, zfs.PropRefQuota} {
+			for _, limit := range []string{zfs.PropQuota, zfs.PropRefQuota, zfs.PropReservation, zfs.PropRefReservation} {
 				if props[limit] == "none" {
 					delete(d.props, limit) // zfs get shows "none" as the default
 				}
