@@ -137,6 +137,13 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 	c.Place = f.cfg.Layout().Place(as)
 	c.Lease = ownLease{f.lease, c.ReplicaID}
 	c.Exports = leasedExports{f.exports, f.slots, &f.order, f.replicas, f.lease.End, f.clients, c.ShareID, c.ReplicaID}
+	if f.cfg.Export.Server == conf.ExportGanesha {
+		c.Cover = func(ctx context.Context, mountpoint string) error {
+			f.order.forget(as.GetReplicaId())
+			_, _, err := f.exports.Apply(ctx, mountpoint, &tarnv1.Exports{Cover: true}, true)
+			return err
+		}
+	}
 	if f.offsite != nil {
 		c.Hold = func() retention.Hold { return f.offsite.Hold(as.GetReplicaId()) }
 		c.Repeats = func(snapshot, earlier zfs.GUID) { f.offsite.ReplaceHead(as.GetReplicaId(), snapshot, earlier) }

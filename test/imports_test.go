@@ -119,7 +119,7 @@ var arrows = map[string][]string{
 		"agent/retention", "agent/stream", "agent/units", "controlplane/client", "controlplane/identity",
 		"proto/tarn/v1", "zfs", "zfs/dirzfs",
 	},
-	"agent/export":                {"agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
+	"agent/export":                {"agent/export/nfs3", "agent/netns", "proto/tarn/v1", "zfs"},
 	"agent/endpoint":              {"agent/export", "agent/netns", "proto/tarn/v1"},
 	"agent/mirror":                {"agent/replicate", "proto/tarn/v1", "zfs"},
 	"agent/netns":                 {},

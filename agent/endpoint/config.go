@@ -38,6 +38,11 @@ type Server interface {
 	Run(ctx context.Context) error
 }
 
+// coverer is a Server whose clients would enter a dataset without an export; see export.Ganesha.
+type coverer interface {
+	Cover(ctx context.Context, mountpoint string) error
+}
+
 // suspender is a Server whose clients can wait for an export; see export.Kernel.
 type suspender interface {
 	Suspend(ctx context.Context, mountpoint string) error

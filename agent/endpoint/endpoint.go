@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -171,6 +172,22 @@ func (e *endpoint) unexport(ctx context.Context, mountpoint string) error {
 		return export.Sever(ctx, e.dir, mountpoint)
 	}
 	return server.Remove(ctx, mountpoint)
+}
+
+// cover keeps the clients of the members around a mountpoint out of it.
+func (e *endpoint) cover(ctx context.Context, mountpoint string) error {
+	e.mu.Lock()
+	server := e.server
+	e.mu.Unlock()
+	for member := range e.state().Members {
+		if server == nil || !strings.HasPrefix(mountpoint, member+"/") {
+			continue
+		}
+		if c, ok := server.Server.(coverer); ok {
+			return c.Cover(ctx, mountpoint)
+		}
+	}
+	return nil
 }
 
 func (e *endpoint) close() {

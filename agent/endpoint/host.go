@@ -93,6 +93,9 @@ func (h *Host) all() []*endpoint {
 // Apply exports a mountpoint with exactly the rules in want. The service address, if any, is the first
 // of the returned locations.
 func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) (all []*tarnv1.ReportedExport, refused []*tarnv1.RuleError, err error) {
+	if want.GetCover() {
+		return nil, nil, h.cover(ctx, mountpoint)
+	}
 	service, server := want.GetService(), want.GetShareServer()
 	outdated := func(id string, e export.Export) bool {
 		return e.Mountpoint == mountpoint && (e.FSID != want.GetFsid() || id != service.GetId() && id != server.GetId())
@@ -160,6 +163,19 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 func (h *Host) Remove(ctx context.Context, mountpoint string) error {
 	err := h.leave(ctx, mountpoint)
 	return cmp.Or(h.Server.Remove(ctx, mountpoint), err, h.awaited.drop(func(_ string, e export.Export) bool { return e.Mountpoint == mountpoint }))
+}
+
+// cover is like Remove, for a dataset that stays mounted.
+func (h *Host) cover(ctx context.Context, mountpoint string) error {
+	own, ok := h.Server.(coverer)
+	if !ok {
+		return h.Remove(ctx, mountpoint)
+	}
+	err := h.leave(ctx, mountpoint)
+	for _, e := range h.all() {
+		err = cmp.Or(err, e.cover(ctx, mountpoint))
+	}
+	return cmp.Or(own.Cover(ctx, mountpoint), err, h.awaited.drop(func(_ string, e export.Export) bool { return e.Mountpoint == mountpoint }))
 }
 
 // Suspend is like Remove, for a share that this host is expected to serve again. The clients of the kernel's NFS

@@ -3,8 +3,6 @@ package export
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +16,7 @@ import (
 
 	"tarn/agent/netns"
 	"tarn/internal/durable"
+	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -80,8 +79,12 @@ type Ganesha struct {
 	where  ganeshaPlace
 	runner *ganeshaRunner // nil for an externally managed Ganesha
 
-	mu    sync.Mutex
-	table *table
+	// datasets returns the mountpoints that may need a cover.
+	datasets func(mounts.Table) []string
+
+	mu      sync.Mutex
+	table   *table
+	leaving map[string]time.Time // by mountpoint: when Remove was called
 
 	removals removals // waiting for mu
 }
@@ -108,7 +111,10 @@ func NewGanesha(config GaneshaConfig) (*Ganesha, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Ganesha{config: config, table: table, where: ganeshaPlace{Exports: config.Exports, Bus: config.Bus}}
+	g := &Ganesha{
+		config: config, where: ganeshaPlace{Exports: config.Exports, Bus: config.Bus}, datasets: datasetsIn,
+		table: table, leaving: map[string]time.Time{},
+	}
 	if config.Dir != "" {
 		layout := ganeshaLayout{config.Dir}
 		g.where = ganeshaPlace{Exports: layout.exports(), Bus: layout.busAddress(), Dir: config.Dir}
@@ -119,8 +125,12 @@ func NewGanesha(config GaneshaConfig) (*Ganesha, error) {
 
 // Run keeps a private Ganesha running until ctx ends, and then stops it. If a previous agent process
 // left one running, Run reuses it without disturbing clients. For an externally managed Ganesha too,
-// Run removes exports whose file system is not mounted, as happens after a boot.
+// Run removes exports whose file system is not mounted, as happens after a boot, and covers the datasets
+// that get mounted inside an export.
 func (g *Ganesha) Run(ctx context.Context) error {
+	var covering sync.WaitGroup
+	defer covering.Wait()
+	covering.Go(func() { g.keepCovers(ctx) })
 	if g.runner != nil {
 		return g.runner.run(ctx)
 	}
@@ -220,24 +230,73 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 	if err := errors.Join(g.displace(ctx, export), g.table.checkConflict(export)); err != nil {
 		return err
 	}
+	delete(g.leaving, export.Mountpoint)
+	exports := g.treeOf(export.Mountpoint)
+	wasOpen := exports[export.Mountpoint].isOpen()
+	exports[export.Mountpoint] = export
+	wanted, err := g.wanted(exports)
+	if err != nil {
+		return errors.Join(err, g.outdate(export))
+	}
+	export = wanted[export.Mountpoint]
+	inside := func(dir string) bool { return dir != export.Mountpoint && isWithin(dir, export.Mountpoint) }
+	around := func(dir string) bool { return dir != export.Mountpoint && isWithin(export.Mountpoint, dir) }
+	// No client is let in before the covers are there. Those who are in already get their new rules all the same.
+	uncovered := g.rearrange(ctx, wanted, func(dir string) bool { return export.isOpen() && inside(dir) })
+	if uncovered != nil && !wasOpen {
+		return uncovered
+	}
+	if err := errors.Join(uncovered, g.put(ctx, export)); err != nil {
+		return err
+	}
+	return g.rearrange(ctx, wanted, func(dir string) bool { return around(dir) || !export.isOpen() && inside(dir) })
+}
+
+// put records an export, and puts it in force.
+func (g *Ganesha) put(ctx context.Context, export Export) error {
 	b, err := dialBus(ctx, g.where.Bus)
 	if err != nil {
 		return errors.Join(err, g.outdate(export))
 	}
 	defer b.close()
-	// Ganesha would hide the exports that are inside a new one.
-	around := []string{export.Mountpoint}
-	if _, known := g.table.at(export.Mountpoint); !known && len(g.below(around)) > 0 {
-		defer g.restoreBelow(ctx, around)
-		var inner []string
-		for _, e := range g.below(around) {
-			inner = append(inner, e.Mountpoint)
-		}
-		if err := b.removeAll(ctx, inner); err != nil {
-			return err
-		}
+	clients, around := ganeshaClients(export, g.config.AnyPort), []string{export.Mountpoint}
+	old, _ := g.table.at(export.Mountpoint)
+	if old.isUpdatedBy(export) || len(g.below(around)) == 0 {
+		return g.load(ctx, b, export, clients)
 	}
-	if g.addNew(ctx, b, export) {
+	// Ganesha would hide the exports that are inside a new one. It admits nobody until they are back.
+	err = g.loadAlone(ctx, b, export)
+	if g.restoreBelow(ctx, around); err != nil {
+		return err
+	}
+	export, _ = g.table.at(export.Mountpoint)
+	return g.where.enforce(ctx, b, export, clients)
+}
+
+// loadAlone loads an export without its clients, and takes those inside it out of the server, but not out of the table.
+func (g *Ganesha) loadAlone(ctx context.Context, b *bus, export Export) error {
+	inner, leaving := g.below([]string{export.Mountpoint}), []string{export.Mountpoint}
+	for _, e := range inner {
+		leaving = append(leaving, e.Mountpoint)
+	}
+	if err := b.removeAll(ctx, leaving); err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(inner, Export.isOpen); export.Passage && i >= 0 {
+		return g.where.whileKnown(ctx, b, inner[i], func() error { return g.load(ctx, b, export, nil) })
+	}
+	return g.load(ctx, b, export, nil)
+}
+
+// isUpdatedBy reports whether NFS-Ganesha can change e into next. The same directory under another fsid is not the same
+// file system.
+func (e Export) isUpdatedBy(next Export) bool {
+	return e.FSID == next.FSID && e.Passage == next.Passage
+}
+
+// load gives an export its ID, and replaces any other export of its mountpoint.
+func (g *Ganesha) load(ctx context.Context, b *bus, export Export, clients []ganeshaClient) error {
+	if g.addNew(ctx, b, export, clients) {
 		return nil
 	}
 	inUse, err := b.ids(ctx)
@@ -247,9 +306,9 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 	if export.ID, err = g.chooseID(export, inUse); err != nil {
 		return err
 	}
+	old, _ := g.table.at(export.Mountpoint)
 	for id, path := range inUse {
-		// The same directory under another fsid is not the same file system.
-		if path == export.Mountpoint && id != export.ID {
+		if path == export.Mountpoint && (id != export.ID || old.Passage != export.Passage) {
 			if err := b.remove(ctx, id); err != nil {
 				return err
 			}
@@ -259,13 +318,13 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 	if err := g.table.put(export); err != nil {
 		return err
 	}
-	return g.where.enforce(ctx, b, export, ganeshaClients(export, g.config.AnyPort))
+	return g.where.enforce(ctx, b, export, clients)
 }
 
 // addNew is the fast path for an export that is not in the table: it avoids listing all exports, whose
 // cost grows with their number. It applies only to a private Ganesha, whose exports match the table.
 // If it returns false, the caller must take the slow path.
-func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export) bool {
+func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export, clients []ganeshaClient) bool {
 	if _, known := g.table.at(export.Mountpoint); known || g.runner == nil {
 		return false
 	}
@@ -276,7 +335,7 @@ func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export) bool {
 	if _, err := b.show(ctx, export.ID); !errors.Is(err, errNoExport) {
 		return false
 	}
-	return g.table.put(export) == nil && g.where.enforce(ctx, b, export, ganeshaClients(export, g.config.AnyPort)) == nil
+	return g.table.put(export) == nil && g.where.enforce(ctx, b, export, clients) == nil
 }
 
 // outdate deletes the file of an export whose rules have changed while Ganesha is unreachable, so that
@@ -390,15 +449,19 @@ func (i ganeshaExportInfo) verify(export Export, clients []ganeshaClient) error 
 	return nil
 }
 
-// List returns all exports by mountpoint, as recorded.
+// List returns all exports by mountpoint, as recorded, without the covers.
 func (g *Ganesha) List(context.Context) ([]Export, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.table.list(), nil
+	return slices.DeleteFunc(g.table.list(), func(e Export) bool { return e.Cover }), nil
 }
 
-// file returns the path of an export's file. The name is a hash, so it contains no caller's text.
+// file returns the path of an export's file.
 func (p ganeshaPlace) file(mountpoint string) string {
-	sum := sha256.Sum256([]byte(mountpoint))
-	return filepath.Join(p.Exports, "tarn-"+hex.EncodeToString(sum[:8])+".conf")
+	return filepath.Join(p.Exports, "tarn-"+nameOf(mountpoint)+".conf")
+}
+
+func (p ganeshaPlace) hasFile(mountpoint string) bool {
+	_, err := os.Stat(p.file(mountpoint))
+	return err == nil
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"time"
 )
 
 // Remove removes the export of a mountpoint, and with it the clients' state there. It is not an error
@@ -34,21 +35,34 @@ func (g *Ganesha) Remove(ctx context.Context, mountpoint string) error {
 	return nil
 }
 
+// remove also takes away the covers that would keep the mountpoints from being unmounted.
 func (g *Ganesha) remove(ctx context.Context, mountpoints ...string) error {
-	defer g.restoreBelow(ctx, mountpoints)
+	exports := g.inForce("/")
+	for _, m := range mountpoints {
+		g.leaving[m] = time.Now()
+		delete(exports, m)
+	}
+	wanted, _ := g.wanted(exports) // without the table of mounts, no cover stays
+	covers := slices.DeleteFunc(g.needlessCovers(wanted), func(dir string) bool { return !liesBelow(dir, mountpoints) })
 	// Other exports of a tree may keep a mountpoint open.
 	closing := slices.DeleteFunc(slices.Clone(mountpoints), func(m string) bool {
 		_, known := g.table.at(m)
 		return !known && len(g.below([]string{m})) > 0 || g.staysAround(m, mountpoints)
 	})
-	err := g.where.sever(ctx, mountpoints...)
-	if err == nil {
-		err = g.table.remove(mountpoints...)
-	}
+	err := g.withdrawAround(ctx, slices.Concat(mountpoints, covers))
 	if err == nil && g.runner != nil {
 		err = g.runner.waitClosed(ctx, closing)
 	}
 	return err
+}
+
+// withdrawAround removes the exports of mountpoints, and keeps the others inside them.
+func (g *Ganesha) withdrawAround(ctx context.Context, mountpoints []string) error {
+	defer g.restoreBelow(ctx, mountpoints)
+	if err := g.where.sever(ctx, mountpoints...); err != nil {
+		return err
+	}
+	return g.table.remove(mountpoints...)
 }
 
 // liesBelow reports whether dir is inside one of the mountpoints.
@@ -94,12 +108,11 @@ func (g *Ganesha) restoreBelow(ctx context.Context, mountpoints []string) {
 	}
 	defer b.close()
 	for _, e := range inner {
-		file := g.where.file(e.Mountpoint)
-		if _, gone := os.Stat(file); gone != nil {
+		if !g.where.hasFile(e.Mountpoint) {
 			continue
 		}
 		if _, err = b.show(ctx, e.ID); errors.Is(err, errNoExport) {
-			err = b.add(ctx, file, e.ID)
+			err = b.add(ctx, g.where.file(e.Mountpoint), e.ID)
 		}
 		if err != nil {
 			g.config.Logger.Warn("an export inside another one could not be restored", "mountpoint", e.Mountpoint, "err", err)

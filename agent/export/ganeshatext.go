@@ -76,10 +76,14 @@ func ganeshaClients(export Export, anyPort bool) []ganeshaClient {
 func ganeshaText(export Export, clients []ganeshaClient) string {
 	var b strings.Builder
 	major, minor := fsidNumbers(export.FSID)
+	access, fsal := "None", cmp.Or(export.FSAL, "Name = VFS;")
+	if export.Passage {
+		access, fsal = "MDONLY_RO", "Name = PSEUDO;"
+	}
 	fmt.Fprintf(&b, "# Written by the tarn agent, which owns this file: changes are lost.\nEXPORT {\n"+
 		"\tExport_Id = %d;\n\tPath = \"%s\";\n\tPseudo = \"%s\";\n\tFilesystem_Id = %d.%d;\n"+
-		"\tAccess_Type = None;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { %s }\n",
-		export.ID, export.Mountpoint, export.path(), major, minor, cmp.Or(export.FSAL, "Name = VFS;"))
+		"\tAccess_Type = %s;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { %s }\n",
+		export.ID, export.Mountpoint, export.path(), major, minor, access, fsal)
 	if export.Twice {
 		b.WriteString("\tAttr_Expiration_Time = 0;\n") // cached attributes would hide writes through the other server
 	}
@@ -151,7 +155,7 @@ func (l ganeshaLayout) busAddress() string {
 }
 
 // ganeshaConfig returns the main configuration of a private Ganesha: NFSv4 on one port, no rpcbind,
-// and only the exports in exports.d.
+// and only the exports in exports.d. ganeshaMount says why it has no NFSv4.2.
 func ganeshaConfig(l ganeshaLayout, c GaneshaConfig) string {
 	bind, owner := "\tBind_addr = "+c.Listen.Addr().String()+";\n", ""
 	if c.Namespace != netns.Host {
@@ -167,7 +171,7 @@ func ganeshaConfig(l ganeshaLayout, c GaneshaConfig) string {
 		bind + "\tEnable_UDP = false;\n\tEnable_NLM = false;\n\tEnable_RQUOTA = false;\n" +
 		"\tmount_path_pseudo = " + strconv.FormatBool(c.Namespace == netns.Host) + ";\n}\n" + // with it, Pseudo is reported as the path
 		"NFSV4 {\n" + owner + "\tGraceless = true;\n\tRecoveryBackend = fs;\n\tRecoveryRoot = \"" + l.recovery() + "\";\n" +
-		"\tMinor_Versions = 0,1,2;\n\tOnly_Numeric_Owners = true;\n}\n" +
+		"\tMinor_Versions = 0,1;\n\tOnly_Numeric_Owners = true;\n}\n" +
 		"EXPORT_DEFAULTS {\n\tAccess_Type = None;\n\tSecType = sys;\n\tProtocols = 4;\n\tTransports = TCP;\n}\n" +
 		"LOG {\n\tDefault_Log_Level = EVENT;\n}\n" +
 		"%dir \"" + l.exports() + "\"\n"

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"tarn/agent/netns"
@@ -79,8 +78,6 @@ func (v Volume) Start(ctx context.Context, want *tarnv1.Exports, spawn func(env 
 	layout := ganeshaLayout{v.Dir}
 	r := newGaneshaRunner(layout, GaneshaConfig{Host: v.Host, Listen: v.Listen, Namespace: v.Namespace, name: serverName(v.Host + "-" + v.ID)}, nil)
 	r.config += "MDCACHE {\n\tDir_Chunk = 0;\n}\n" // cached names would hide changes through other servers
-	// No NFSv4.2: see ganeshaMount. The server of other shares still offers it, since clients may have it mounted.
-	r.config = strings.Replace(r.config, "Minor_Versions = 0,1,2;", "Minor_Versions = 0,1;", 1)
 	text := ganeshaText(export, ganeshaClients(export, v.AnyPort))
 	if err := errors.Join(os.RemoveAll(v.Dir), r.write(), os.WriteFile(v.place().file(v.Path), []byte(text), 0o600)); err != nil {
 		return err

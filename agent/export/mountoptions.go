@@ -13,14 +13,13 @@ func embeddedMount(port string) string {
 	return fmt.Sprintf("vers=3,tcp,mountproto=tcp,nolock,port=%s,mountport=%s", port, port)
 }
 
-// ganeshaMount returns the mount options for Ganesha. There are none for the standard port, or for the
-// zero address, which stands for an externally managed server.
+// ganeshaMount returns the mount options for Ganesha. The zero address stands for an externally managed server.
 //
 // NFS-Ganesha before 6.2 answers READ_PLUS of NFSv4.2 without data, and Linux 6.6 and later then read
 // zeros (github.com/nfs-ganesha/nfs-ganesha/issues/1188).
 func ganeshaMount(listen netip.AddrPort) string {
 	if !listen.IsValid() || listen.Port() == standardPort {
-		return ""
+		return "vers=4.1"
 	}
 	return fmt.Sprintf("vers=4.1,port=%d", listen.Port())
 }

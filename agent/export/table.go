@@ -46,6 +46,10 @@ type Export struct {
 	Member bool `json:"member,omitempty"`
 	// Twice says that another server exports it, too.
 	Twice bool `json:"twice,omitempty"`
+	// Cover says that it belongs to no share, and only keeps the clients of an export around it out.
+	Cover bool `json:"cover,omitempty"`
+	// Passage says that it shows an empty directory, through which clients reach the exports inside it.
+	Passage bool `json:"passage,omitempty"`
 	// Waits is set only in lists, for an export that is not in force, and whose clients wait for it.
 	Waits bool `json:"waits,omitempty"`
 	// Replica is set only in the lists that endpoints return, whose entries have just this field and
@@ -217,6 +221,9 @@ func (t *table) removeSince(mountpoint string, puts uint64) error {
 // since no server could tell the two apart.
 func (t *table) checkConflict(e Export) error {
 	for _, other := range t.rows {
+		if other.Cover {
+			continue
+		}
 		if e.Name != "" && other.Name == e.Name && other.Mountpoint != e.Mountpoint {
 			return fmt.Errorf("path %s is already that of %s", e.Name, other.Mountpoint)
 		}

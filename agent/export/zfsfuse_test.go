@@ -76,6 +76,7 @@ func TestInsideZFSFuse(t *testing.T) {
 	for _, m := range []string{"a/a", "a/b"} {
 		mustRemove(t, g, filepath.Join(dir, m))
 	}
+	checkCovers(t, g, server, dir)
 	checkHandles(t, g, server, dir)
 	checkBoot(t, g, stop, newClient(t, 4, "127.0.0.5", server), "a/a", filepath.Join(dir, "a/a"))
 }

@@ -112,6 +112,8 @@ type Config struct {
 	Containers func(ctx context.Context, replicaID string) ([]string, error)
 	// Binds is told before the replica is unmounted, after it is mounted, and when it has left. Optional.
 	Binds func(ctx context.Context, event inplace.BindEvent, replicaID, dataset string)
+	// Cover stands in for Exports.Remove if the dataset stays mounted. Optional.
+	Cover func(ctx context.Context, mountpoint string) error
 	// OnlyForeignExport reports whether other programs export a mountpoint, and tarn does not. Optional.
 	OnlyForeignExport func(mountpoint string) bool
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.

@@ -42,7 +42,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	}
 	w.s.export = nil
 	if a.kind == doUnexport {
-		if err := w.unexport(ctx, mountpoint, w.s.clientsWait()); err != nil {
+		if err := w.unexport(ctx, mountpoint, w.s.exportEnd()); err != nil {
 			return fmt.Errorf("remove export: %w", err)
 		}
 		w.s.export, w.exports.paths, w.exports.ruleErrs = &exportState{waits: w.s.clientsWait()}, nil, nil
@@ -79,7 +79,26 @@ func (w *Worker) exportToNoClient(ctx context.Context, mountpoint string) error 
 	if w.exports.shown.mountpoint == "" && w.cfg.OnlyForeignExport != nil && w.cfg.OnlyForeignExport(mountpoint) {
 		return nil
 	}
-	return w.unexport(ctx, mountpoint, false)
+	return w.unexport(ctx, mountpoint, covered)
+}
+
+// exportEnd is a way in which an export ends.
+type exportEnd int
+
+const (
+	removed   exportEnd = iota // before an unmount
+	suspended                  // the same, and its clients wait
+	covered                    // the dataset stays mounted, perhaps inside another export
+)
+
+func (s *state) exportEnd() exportEnd {
+	switch {
+	case s.clientsWait():
+		return suspended
+	case s.a.GetRole() == tarnv1.Role_ROLE_RELEASING && s.staysMounted():
+		return covered
+	}
+	return removed
 }
 
 // clientsWait reports whether this host is expected to serve the same data again, so that the end of an export makes
@@ -99,11 +118,11 @@ func (s *state) waitsInVain() bool {
 	return s.export != nil && s.export.waits && !s.clientsWait() && s.f.moved == nil
 }
 
-// unexport removes or suspends the export at mountpoint. An empty mountpoint (none or legacy in ZFS) has no export.
+// unexport ends the export at mountpoint. An empty mountpoint (none or legacy in ZFS) has no export.
 //
 // If the mountpoint has changed, it also removes the last export, unless that is suspended. The helper may no longer
 // accept its path, and the next Apply replaces it.
-func (w *Worker) unexport(ctx context.Context, mountpoint string, suspend bool) error {
+func (w *Worker) unexport(ctx context.Context, mountpoint string, end exportEnd) error {
 	if last := w.exports.shown; last.mountpoint != "" && last.mountpoint != mountpoint && !last.suspended {
 		if err := w.cfg.Exports.Remove(ctx, last.mountpoint); err != nil {
 			return err
@@ -112,7 +131,9 @@ func (w *Worker) unexport(ctx context.Context, mountpoint string, suspend bool) 
 	switch w.exports.shown = (lastExport{}); {
 	case mountpoint == "":
 		return nil
-	case suspend:
+	case end == covered && w.cfg.Cover != nil:
+		return w.cfg.Cover(ctx, mountpoint)
+	case end == suspended:
 		w.exports.shown = lastExport{mountpoint: mountpoint, suspended: true}
 		return w.cfg.Exports.Suspend(ctx, mountpoint)
 	}

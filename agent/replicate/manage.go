@@ -92,8 +92,7 @@ func releaseRules(s *state) []rule {
 	mine := f.ds != nil && s.marked(f.marks)
 	under := f.former != nil && s.marked(f.former.Marks)
 	taken := f.former != nil && !under
-	// The active replica in place, and a dataset whose adoption did not end, stay mounted.
-	stays := s.inPlace() && (f.marks.Role == inventory.RolePrimary || f.marks.Role == "") || s.isSource()
+	stays := s.staysMounted()
 	return []rule{
 		must(s.inPlace() && f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
 		must(mine && s.unclaimed(), do(doClaim)),
@@ -126,4 +125,10 @@ func (s *state) unadopted() bool {
 		}
 	}
 	return false
+}
+
+// staysMounted reports whether a dataset is given back without an unmount: that of the active replica in place, or one
+// whose adoption did not end.
+func (s *state) staysMounted() bool {
+	return s.inPlace() && (s.f.marks.Role == inventory.RolePrimary || s.f.marks.Role == "") || s.isSource()
 }

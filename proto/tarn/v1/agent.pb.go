@@ -1845,6 +1845,9 @@ type Exports struct {
 	Member bool `protobuf:"varint,330,opt,name=member,proto3" json:"member,omitempty"`
 	// Set by the agent: the export at the host's own address follows later, as does that of a copy without a leader.
 	ServiceOnly bool `protobuf:"varint,331,opt,name=service_only,json=serviceOnly,proto3" json:"service_only,omitempty"`
+	// Set by the agent, without any other field: the export ends, but its dataset stays mounted. The clients of an export
+	// around it are kept out.
+	Cover bool `protobuf:"varint,900,opt,name=cover,proto3" json:"cover,omitempty"`
 	// The anonymous user and group. Unset means 65534.
 	Anonuid       *uint32 `protobuf:"varint,600,opt,name=anonuid,proto3,oneof" json:"anonuid,omitempty"`
 	Anongid       *uint32 `protobuf:"varint,601,opt,name=anongid,proto3,oneof" json:"anongid,omitempty"`
@@ -1962,6 +1965,13 @@ func (x *Exports) GetMember() bool {
 func (x *Exports) GetServiceOnly() bool {
 	if x != nil {
 		return x.ServiceOnly
+	}
+	return false
+}
+
+func (x *Exports) GetCover() bool {
+	if x != nil {
+		return x.Cover
 	}
 	return false
 }
@@ -6907,7 +6917,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\arelease\x18\x04 \x01(\bR\arelease\x12+\n" +
 	"\x11group_snapshot_id\x18\xca\x02 \x01(\tR\x0fgroupSnapshotId\x12\x1e\n" +
 	"\n" +
-	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\x8b\x04\n" +
+	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\xa2\x04\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -6920,7 +6930,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\x12,\n" +
 	"\x11expired_snapshots\x18\x84\x02 \x03(\tR\x10expiredSnapshots\x12\x17\n" +
 	"\x06member\x18\xca\x02 \x01(\bR\x06member\x12\"\n" +
-	"\fservice_only\x18\xcb\x02 \x01(\bR\vserviceOnly\x12\x1e\n" +
+	"\fservice_only\x18\xcb\x02 \x01(\bR\vserviceOnly\x12\x15\n" +
+	"\x05cover\x18\x84\a \x01(\bR\x05cover\x12\x1e\n" +
 	"\aanonuid\x18\xd8\x04 \x01(\rH\x00R\aanonuid\x88\x01\x01\x12\x1e\n" +
 	"\aanongid\x18\xd9\x04 \x01(\rH\x01R\aanongid\x88\x01\x01B\n" +
 	"\n" +
