@@ -135,7 +135,7 @@ var arrows = map[string][]string{
 		"agent/replicate", "agent/retention", "agent/stream", "proto/tarn/v1", "zfs",
 	},
 	"agent/datasethome": {"agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "zfs"},
-	"agent/inplace":     {"agent/naming", "zfs"},
+	"agent/inplace":     {"agent/naming", "agent/properties", "zfs"},
 	"agent/units":       {"zfs"},
 	"agent/treediff":    {"agent/inplace", "agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},
 	"agent/pools": {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
 	"tarn/agent/inplace"
@@ -104,12 +103,8 @@ func (h belowBase) restoreProperties(ctx context.Context, d zfs.Dataset) error {
 
 // restoreQuotas sets the share's quotas that are not in force on the dataset. It leaves out those that do not fit.
 func (h belowBase) restoreQuotas(ctx context.Context, d zfs.Dataset) error {
-	waiting := properties.Waiting(d)
-	for _, name := range properties.QuotaNames() {
-		if waiting[name] == 0 {
-			continue
-		}
-		err := h.Engine.Set(ctx, d.Name, map[string]string{name: strconv.FormatInt(waiting[name], 10)})
+	for name, assignment := range properties.Waiting(d).Each() {
+		err := h.Engine.Set(ctx, d.Name, assignment)
 		if err != nil && !errors.Is(err, zfs.ErrNoSpace) && !errors.Is(err, zfs.ErrQuota) && !errors.Is(err, zfs.ErrInvalid) {
 			return fmt.Errorf("put property %s back: %w", name, err)
 		}

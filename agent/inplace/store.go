@@ -29,7 +29,7 @@ type Place struct {
 	// Nested means that the path may lie in another dataset of the tree, so that it is not sealed.
 	Nested bool `json:"nested,omitempty"`
 	Kind   Kind `json:"kind,omitempty"`
-	// Properties is the argument of Furnish, in the form of a URL's query.
+	// Properties is the argument of Furnish, in the form of a URL's query, or that of LiftQuotas.
 	Properties string `json:"-"`
 }
 

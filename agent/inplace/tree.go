@@ -46,6 +46,10 @@ const (
 	Carry Op = "carry"
 	// Furnish gives the placeholder Place.Dataset the mountpoint Place.Path and Place.Properties.
 	Furnish Op = "furnish"
+	// LiftQuotas removes the quotas of the container Place.Dataset in a copy, and records those of Place.Properties on it.
+	LiftQuotas Op = "lift-quotas"
+	// SetQuotas sets the recorded ones. Those that ZFS refuses stay recorded.
+	SetQuotas Op = "set-quotas"
 	// Defer keeps ZFS from mounting Place.Dataset, which is excluded, before the member that it lies in.
 	Defer Op = "defer"
 	// Spare keeps Place.Dataset, which has no copy, from inheriting tarn's properties, unless it is mounted in the tree.
@@ -71,6 +75,10 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.carry(ctx, p.Replica, p.Dataset)
 	case op == Furnish:
 		return s.furnish(ctx, p)
+	case op == LiftQuotas:
+		return s.liftQuotas(ctx, p)
+	case op == SetQuotas:
+		return s.setQuotas(ctx, p)
 	case op == Defer:
 		return s.deferMount(ctx, p)
 	case op == Spare:

@@ -3,7 +3,9 @@ package properties
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,13 +25,11 @@ const interimKey = "interim"
 // Quotas holds quotas and reservations in bytes, by the names of their properties. A missing entry means none.
 type Quotas map[string]int64
 
-// QuotaNames returns the properties of Quotas, in the order in which they are set.
-func QuotaNames() []string {
-	return []string{zfs.PropQuota, zfs.PropRefQuota, zfs.PropReservation, zfs.PropRefReservation}
-}
+// quotaNames are the properties of Quotas, in the order in which they are set.
+var quotaNames = []string{zfs.PropQuota, zfs.PropRefQuota, zfs.PropReservation, zfs.PropRefReservation}
 
 // ParseQuotas reads the result of Quotas.String. It leaves out what is no quota.
-func ParseQuotas(text string) Quotas { return entries(text).only(QuotaNames()...) }
+func ParseQuotas(text string) Quotas { return entries(text).only(quotaNames...) }
 
 func entries(text string) Quotas {
 	if quota, refquota, old := strings.Cut(text, " "); old { // as 0.9 wrote it
@@ -70,12 +70,23 @@ func (q Quotas) Limits() Quotas { return q.only(zfs.PropQuota, zfs.PropRefQuota)
 // String returns the assignments of q, separated by commas.
 func (q Quotas) String() string {
 	var list []string
-	for _, name := range append(QuotaNames(), interimKey) {
+	for _, name := range slices.Concat(quotaNames, []string{interimKey}) {
 		if q[name] > 0 {
 			list = append(list, fmt.Sprint(name, "=", q[name]))
 		}
 	}
 	return cmp.Or(strings.Join(list, ","), NoQuotas)
+}
+
+// Each yields the name and the assignment of each entry. They are set one by one, since ZFS may refuse any of them.
+func (q Quotas) Each() iter.Seq2[string, Values] {
+	return func(yield func(string, Values) bool) {
+		for _, name := range quotaNames {
+			if q[name] > 0 && !yield(name, Values{name: strconv.FormatInt(q[name], 10)}) {
+				return
+			}
+		}
+	}
 }
 
 // Lifted returns the properties that remove q.
@@ -86,6 +97,9 @@ func (q Quotas) Lifted() Values {
 	}
 	return values
 }
+
+// Marked returns the value of d's QuotaMark, which is NoQuotas if it has none.
+func Marked(d zfs.Dataset) string { return cmp.Or(d.Local(QuotaMark), NoQuotas) }
 
 // Mark returns the value of QuotaMark that records q on d. It goes on naming an interim refquota that is in force.
 func (q Quotas) Mark(d zfs.Dataset) string {
@@ -109,7 +123,7 @@ func hasInterim(d zfs.Dataset) bool {
 // InForce returns the quotas that are set on d.
 func InForce(d zfs.Dataset) Quotas {
 	all := Quotas{zfs.PropQuota: d.Quota, zfs.PropRefQuota: d.RefQuota, zfs.PropReservation: d.Reservation, zfs.PropRefReservation: d.RefReservation}
-	return all.only(QuotaNames()...)
+	return all.only(quotaNames...)
 }
 
 // Waiting returns the quotas of d's QuotaMark for which no value is in force.
@@ -133,10 +147,10 @@ func ShareQuotas(d zfs.Dataset, inTree bool) Quotas {
 	return q
 }
 
-// QuotasOf is ShareQuotas for a dataset whose properties are own.
-func QuotasOf(own zfs.Properties, inTree bool) Quotas {
-	return ShareQuotas(zfs.Dataset{
+// Described returns what the functions of this file read of a dataset whose properties are own.
+func Described(own zfs.Properties) zfs.Dataset {
+	return zfs.Dataset{
 		Quota: bytesOf(own[zfs.PropQuota].Value), RefQuota: bytesOf(own[zfs.PropRefQuota].Value),
 		Reservation: bytesOf(own[zfs.PropReservation].Value), RefReservation: bytesOf(own[zfs.PropRefReservation].Value), User: own,
-	}, inTree)
+	}
 }

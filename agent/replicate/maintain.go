@@ -156,7 +156,7 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		return false
 	}
 	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) ||
-		!maps.Equal(properties.InForce(d), properties.InForce(*ds)) || quotaMarkOf(d) != quotaMarkOf(*ds) ||
+		!maps.Equal(properties.InForce(d), properties.InForce(*ds)) || properties.Marked(d) != properties.Marked(*ds) ||
 		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks ||
 		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot ||
 		inventory.TakenUpTo(d) != w.s.f.taken

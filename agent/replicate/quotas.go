@@ -67,22 +67,18 @@ func (s *state) quotaMark() string {
 	case !s.following():
 		return s.waitingQuotas().Mark(*s.f.ds)
 	case s.props.share.Quotas == "" || s.kind() != "":
-		return quotaMarkOf(*s.f.ds)
+		return properties.Marked(*s.f.ds)
 	}
 	return properties.ParseQuotas(s.props.share.Quotas).Mark(*s.f.ds)
 }
 
-func quotaMarkOf(d zfs.Dataset) string {
-	return cmp.Or(d.Local(properties.QuotaMark), properties.NoQuotas)
-}
-
-func (s *state) quotaMarkDue() bool { return s.quotaMark() != quotaMarkOf(*s.f.ds) }
+func (s *state) quotaMarkDue() bool { return s.quotaMark() != properties.Marked(*s.f.ds) }
 
 // markQuotas gives d's properties.QuotaMark a value.
 func (w *Worker) markQuotas(ctx context.Context, d zfs.Dataset, mark string) error {
 	w.s.touched = true
 	switch mark {
-	case quotaMarkOf(d):
+	case properties.Marked(d):
 		return nil
 	case properties.NoQuotas:
 		return w.cfg.Engine.Inherit(ctx, d.Name, properties.QuotaMark)
@@ -118,12 +114,8 @@ func (w *Worker) despiteQuotas(ctx context.Context, snapshot func() error) error
 func (w *Worker) setQuotas(ctx context.Context) error {
 	w.s.touched = true
 	var refused error
-	waiting := w.s.waitingQuotas()
-	for _, name := range properties.QuotaNames() {
-		if waiting[name] == 0 {
-			continue
-		}
-		err := w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{name: strconv.FormatInt(waiting[name], 10)})
+	for name, assignment := range w.s.waitingQuotas().Each() {
+		err := w.cfg.Engine.Set(ctx, w.l.dataset(), assignment)
 		if err != nil && !lacksRoom(err) && !refusedValue(err) {
 			return err
 		}

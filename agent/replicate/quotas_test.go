@@ -24,7 +24,7 @@ func treeOn(t *testing.T, on maker) (c *cluster, a, b *testHost) {
 func (h *testHost) hasQuotas(inForce, marked string) func() bool {
 	return func() bool {
 		d := h.peek()
-		return properties.InForce(d).String() == inForce && quotaMarkOf(d) == marked
+		return properties.InForce(d).String() == inForce && properties.Marked(d) == marked
 	}
 }
 
@@ -141,7 +141,7 @@ func TestFullDatasetStaysFull(t *testing.T) {
 	c.must(a.fs.Set(t.Context(), a.dataset(), map[string]string{properties.QuotaMark: "refquota=4096"})) // ZFS would refuse it
 	c.activate(b, a, 2, c.demote(a, b, 1))
 	if d := b.peek(); d.RefQuota != d.Referenced || properties.Waiting(d).String() != "refquota=4096" {
-		t.Errorf("%d bytes have a refquota of %d and the mark %s", d.Referenced, d.RefQuota, quotaMarkOf(d))
+		t.Errorf("%d bytes have a refquota of %d and the mark %s", d.Referenced, d.RefQuota, properties.Marked(d))
 	}
 	c.must(b.fs.Set(t.Context(), b.dataset(), map[string]string{"refquota": "1048576"}))
 	b.worker.Look()

@@ -262,7 +262,7 @@ func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) 
 	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == inplace.Source {
 		values[zfs.PropRecorded] = properties.Record(w.l.dataset(), own)
 	}
-	quotas := properties.QuotasOf(own, w.newestAssignment().GetGroupId() != "")
+	quotas := properties.ShareQuotas(properties.Described(own), w.newestAssignment().GetGroupId() != "")
 	return w.cfg.Board.SetProperties(w.cfg.ReplicaID, values, quotas.String()), beyond
 }
 

@@ -66,6 +66,8 @@ type Input struct {
 	HasFiles func(zfs.Dataset) bool
 	// Uncopied is called for each excluded dataset and each volume. It may be nil.
 	Uncopied func(zfs.Dataset)
+	// Container is called for each container. It may be nil.
+	Container func(zfs.Dataset)
 	// Predates reports whether a dataset was here before the group moved here. It may be nil.
 	Predates func(zfs.Dataset) bool
 }
@@ -194,6 +196,9 @@ func isPast(dataset string) bool {
 
 // visitContainer lists a container. Files in it are an obstacle, but not for the datasets below it.
 func (s *surveyor) visitContainer(d zfs.Dataset, name string) {
+	if s.Container != nil {
+		s.Container(d)
+	}
 	if c := (&tarnv1.TreeContainer{Name: name}); len(s.out.GetContainers()) < maxContainers && utf8.ValidString(d.Mountpoint) {
 		if !s.Tree.GetOwnPaths() {
 			c.Mountpoint = cmp.Or(d.Mountpoint, "none")

@@ -90,8 +90,8 @@ func findFile(top string) (found bool, err error) {
 	return found, cmp.Or(err, unread)
 }
 
-// addProperties gives the containers of a survey their replicated properties, as far as those fit.
-func (t *Trees) addProperties(ctx context.Context, root string, survey *tarnv1.TreeSurvey) {
+// addProperties gives the containers of a survey their replicated properties and their quotas, as far as those fit.
+func (t *Trees) addProperties(ctx context.Context, root string, survey *tarnv1.TreeSurvey, containers map[string]zfs.Dataset) {
 	all, err := t.poolOf(root).Properties(ctx, propertiesEvery, root)
 	if slices.ContainsFunc(survey.GetContainers(), func(c *tarnv1.TreeContainer) bool { return all[path.Join(root, c.GetName())] == nil }) {
 		all, err = t.poolOf(root).Properties(ctx, inventory.Fresh, root)
@@ -107,6 +107,10 @@ func (t *Trees) addProperties(ctx context.Context, root string, survey *tarnv1.T
 			return p.Source == zfs.SourceDefault || !utf8.ValidString(p.Value)
 		})
 		c.Properties, _ = properties.Of(own)
+		d := containers[path.Join(root, c.GetName())]
+		if quotas := properties.ShareQuotas(d, true); len(quotas) > 0 && strings.Contains(d.Name, "/") {
+			c.Properties[properties.QuotaMark] = quotas.String()
+		}
 		if size += proto.Size(c); size > maxContainerBytes {
 			survey.Containers = survey.Containers[:i]
 			return
@@ -115,7 +119,7 @@ func (t *Trees) addProperties(ctx context.Context, root string, survey *tarnv1.T
 }
 
 // furnish gives the placeholders in the copy of a group the mountpoints and properties of the owner's containers,
-// whenever those or the copies have changed.
+// whenever those or the copies have changed. It also lifts the quotas of its containers.
 func (t *Trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) (err error) {
 	root, containers := cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree().GetContainers()
 	if root == "" || len(containers) == 0 {
@@ -139,9 +143,21 @@ func (t *Trees) furnish(ctx context.Context, group *tarnv1.Assignment, all []*ta
 		}
 		p := inplace.Place{Dataset: path.Join(root, c.GetName()), Path: c.GetMountpoint(), Tree: group.GetGroupId(), Properties: values.Encode()}
 		err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, inplace.Furnish, p)))
+		p.Properties = c.GetProperties()[properties.QuotaMark]
+		err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, inplace.LiftQuotas, p)))
 	}
 	if t.last[group.GetReplicaId()] = (lastSurvey{state: now}); err != nil {
 		t.last[group.GetReplicaId()] = lastSurvey{now, time.Now().Add(propertiesEvery)}
+	}
+	return err
+}
+
+// setQuotas sets the quotas that the containers of a served group have recorded while they were part of a copy.
+func (t *Trees) setQuotas(ctx context.Context, group *tarnv1.Assignment, containers map[string]zfs.Dataset) (err error) {
+	for _, name := range slices.Sorted(maps.Keys(containers)) {
+		if properties.Marked(containers[name]) != properties.NoQuotas {
+			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, inplace.SetQuotas, inplace.Place{Dataset: name, Tree: group.GetGroupId()})))
+		}
 	}
 	return err
 }

@@ -170,9 +170,10 @@ func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 		in.Predates = t.created.Before(ctx, t.storage, since.GetAt().GetSeconds())
 	}
 	var uncopied []zfs.Dataset
+	containers := map[string]zfs.Dataset{}
 	if !in.Backup { // the datasets of a backup stay as they are
 		in.Uncopied, in.HasFiles = func(d zfs.Dataset) { uncopied = append(uncopied, d) }, t.walked.hasFiles(ctx, t.storage, in.Base)
-		in.Exported = t.foreignExports()
+		in.Exported, in.Container = t.foreignExports(), func(d zfs.Dataset) { containers[d.Name] = d }
 	}
 	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
@@ -186,13 +187,16 @@ func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	t.follow(in, survey, unseen)
 	survey.OpId = report.GetDemoteAck().GetOpId()
 	if len(survey.GetContainers()) > 0 {
-		t.addProperties(ctx, in.Root, survey)
+		t.addProperties(ctx, in.Root, survey, containers)
 	}
 	if report.GetWritable() && !in.Backup {
 		survey.HiddenFiles = t.hiddenFiles(ctx, group, in)
 	}
 	err = t.spare(ctx, group, uncopied) // before the survey lets a promotion go on
 	worker.SeeTree(survey, report.GetObservedEpoch(), group.GetPreparingOpId())
+	if report.GetWritable() {
+		err = errors.Join(err, t.setQuotas(ctx, group, containers))
+	}
 	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
 }
 

@@ -201,7 +201,7 @@ func (l *lender) grant(peerHostID string) (stream.Grant, error) {
 			return stream.Properties{}, err
 		}
 		values, _ := properties.Of(all[d.Name])
-		return l.board.SetProperties(a.GetReplicaId(), values, properties.QuotasOf(all[d.Name], true).String()), nil
+		return l.board.SetProperties(a.GetReplicaId(), values, properties.ShareQuotas(properties.Described(all[d.Name]), true).String()), nil
 	}
 	return g, nil
 }

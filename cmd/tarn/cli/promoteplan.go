@@ -80,6 +80,9 @@ func (s switchover) consequences() (lines []string) {
 	if s.changesPath() {
 		lines = append(lines, "its path changes to the mountpoint of "+command.Printable(datasetOf(s.to)))
 	}
+	if datasetOf(s.owner()) != "" {
+		lines = append(lines, "quotas move with it; what `zfs allow` has given, and settings such as dedup and snapshot_limit, stay on "+s.place(s.owner()))
+	}
 	var excluded []string
 	for _, d := range s.owner().GetObserved().GetLeftOut() {
 		if d.GetShareId() == "" && !d.GetBelowShare() {
