@@ -65,7 +65,7 @@ var arrows = map[string][]string{
 	"internal/extraspec":    {"proto/tarn/v1"},
 	// The four programs of a storage host. None imports another.
 	"agent/deadman": {
-		"agent/conf", "agent/deadman/wire", "agent/endpoint", "agent/gluster", "agent/hostparts", "agent/inplace",
+		"agent/binds", "agent/conf", "agent/deadman/wire", "agent/endpoint", "agent/gluster", "agent/hostparts", "agent/inplace",
 		"agent/inventory", "agent/naming", "agent/treediff", "agent/units", "proto/tarn/v1", "zfs", "zfs/dirzfs",
 	},
 	"agent/helper": {
@@ -73,7 +73,7 @@ var arrows = map[string][]string{
 		"agent/units",
 	},
 	"agent/rootcmd": {
-		"agent/conf", "agent/datasethome", "agent/export", "agent/hostparts", "agent/inplace", "agent/inventory",
+		"agent/binds", "agent/conf", "agent/datasethome", "agent/export", "agent/hostparts", "agent/inplace", "agent/inventory",
 		"agent/naming", "agent/offsite", "proto/tarn/v1", "zfs",
 	},
 	"agent": {
@@ -91,7 +91,7 @@ var arrows = map[string][]string{
 		"agent/replicate", "agent/stream", "proto/tarn/v1", "zfs",
 	},
 	"agent/cloneguard": {},
-	"agent/foreign":    {"agent/export", "agent/inplace", "agent/inventory", "proto/tarn/v1", "zfs"},
+	"agent/foreign":    {"agent/binds", "agent/export", "agent/inventory", "proto/tarn/v1", "zfs"},
 	"agent/ring": {
 		"agent/hostparts", "controlplane/gossip", "controlplane/identity", "metrics", "proto/tarn/v1",
 	},
@@ -135,15 +135,16 @@ var arrows = map[string][]string{
 		"agent/replicate", "agent/retention", "agent/stream", "proto/tarn/v1", "zfs",
 	},
 	"agent/datasethome": {"agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "zfs"},
-	"agent/inplace":     {"agent/naming", "agent/properties", "zfs"},
+	"agent/inplace":     {"agent/binds", "agent/naming", "agent/properties", "zfs"},
+	"agent/binds":       {"zfs"},
 	"agent/units":       {"zfs"},
 	"agent/treediff":    {"agent/inplace", "agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},
 	"agent/pools": {
-		"agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/replicate", "agent/retention",
+		"agent/binds", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/replicate", "agent/retention",
 		"proto/tarn/v1", "zfs",
 	},
 	"agent/privsep": {
-		"agent/endpoint", "agent/export", "agent/inplace", "agent/mirror", "agent/naming", "agent/units",
+		"agent/binds", "agent/endpoint", "agent/export", "agent/inplace", "agent/mirror", "agent/naming", "agent/units",
 		"proto/tarn/v1", "zfs",
 	}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":   {"agent/inventory", "agent/naming", "agent/stream", "zfs"},
@@ -158,7 +159,7 @@ var arrows = map[string][]string{
 	"agent/properties": {"zfs"},
 	"agent/naming":     {"zfs"},
 	"agent/replicate": {
-		"agent/adoption", "agent/cadence", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/keys",
+		"agent/adoption", "agent/binds", "agent/cadence", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/keys",
 		"agent/naming", "agent/properties", "agent/retention", "agent/stream", "agent/verify", "proto/tarn/v1", "zfs",
 	},
 	"agent/retention": {"agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},
@@ -182,6 +183,7 @@ var modules = map[string][]string{
 	"metrics":               {"github.com/prometheus", "github.com/hashicorp/go-metrics"},
 	// Record marking and credentials of RPC are a library's; its NFS messages know ASCII names only.
 	"agent/inplace":     {"golang.org/x/sys"},
+	"agent/binds":       {"golang.org/x/sys"},
 	"agent/export/nfs3": {"github.com/buildbarn/go-xdr", "golang.org/x/sync", "golang.org/x/sys"},
 	// Ganesha is told what to serve over D-Bus; an fsid is a UUID.
 	"agent/export":          {"google.golang.org/protobuf", "golang.org/x/sync", "golang.org/x/sys", "github.com/godbus/dbus/v5", "github.com/google/uuid"},

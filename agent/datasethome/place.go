@@ -9,6 +9,7 @@ import (
 
 	"tarn/agent/inplace"
 	"tarn/agent/naming"
+	"tarn/internal/mountpoint"
 	"tarn/zfs"
 )
 
@@ -42,6 +43,31 @@ func (h inPlace) NewProperties() map[string]string {
 }
 
 func (h inPlace) Install(ctx context.Context, from string) error { return h.moveIn(ctx, from) }
+
+func (h inPlace) Mount(ctx context.Context, name string) error {
+	return h.uncovered(ctx, func() error { return h.belowBase.Mount(ctx, name) })
+}
+
+func (h inPlace) Replay(ctx context.Context) error {
+	return h.uncovered(ctx, func() error { return h.belowBase.Replay(ctx) })
+}
+
+// uncovered mounts without the cover that a boot has left at the mountpoint. The cover returns unless the dataset stays.
+func (h inPlace) uncovered(ctx context.Context, mount func() error) error {
+	if h.NoPaths || !mountpoint.AnyCover() {
+		return mount()
+	}
+	d, err := h.Engine.Dataset(ctx, h.Dataset)
+	if err != nil || !mountpoint.IsCovered(d.Mountpoint) {
+		return mount()
+	}
+	place := inplace.Place{Replica: h.Replica, Dataset: h.Dataset}
+	if err := h.Places.Do(ctx, inplace.Uncover, place); err != nil {
+		return err
+	}
+	defer h.Places.Do(ctx, inplace.Cover, place) //nolint:errcheck // the seal stays
+	return mount()
+}
 
 // Adopt needs no rename. An active replica stays mounted and writable.
 func (h inPlace) Adopt(ctx context.Context, d zfs.Dataset, marks map[string]string, active bool) error {

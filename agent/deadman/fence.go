@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"tarn/agent/binds"
 	"tarn/agent/conf"
 	"tarn/agent/deadman/wire"
 	"tarn/agent/endpoint"
@@ -74,8 +75,9 @@ func (f fencer) fence(lapse context.Context, t wire.Target, grace time.Duration)
 		defer close(done)
 		cut = f.cutOff(lapse, cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
 	}()
-	// A disk that hangs must not delay the fence. If the seal fails, the agent tries again and warns.
-	go func() { _ = inplace.SealBinds(f.dir, cmp.Or(t.Replica, path.Base(t.Dataset))) }()
+	if before := binds.BeforeFence(); before.HasBinds() {
+		go f.recordBinds(before, t) // a disk that hangs must not delay the fence
+	}
 	current, doubt := f.current(headStart, t)
 	select {
 	case <-done:
@@ -84,6 +86,15 @@ func (f fencer) fence(lapse context.Context, t wire.Target, grace time.Duration)
 	err := f.fenceStorage(current, doubt)
 	<-done
 	return errors.Join(cut, err)
+}
+
+// recordBinds lets the bind mounts that a fence removes come back. If their seals fail, the agent tries again and warns.
+func (f fencer) recordBinds(before binds.Fence, t wire.Target) {
+	var replicas binds.Replicas
+	if replicas.InPlace, _ = inplace.Homes(f.dir); t.Replica == "" {
+		replicas.Bases = []string{path.Dir(t.Dataset)}
+	}
+	_ = before.Record(f.dir, t.Dataset, replicas)
 }
 
 // current returns the target under its present name. With doubt, it may be mounted under another one.

@@ -374,7 +374,7 @@ func mounted(path string) error {
 	if err := syscall.Stat(filepath.Dir(path), &above); err != nil {
 		return fmt.Errorf("nothing is mounted: %w", err)
 	}
-	if here.Dev == above.Dev {
+	if here.Dev == above.Dev || isCovered(path) {
 		return fmt.Errorf("nothing is mounted at %s", path)
 	}
 	return nil

@@ -2,77 +2,46 @@ package foreign
 
 import (
 	"cmp"
-	"path"
 	"slices"
-	"strings"
 
+	"tarn/agent/binds"
 	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
-// binds returns the mounts of the wanted datasets beside their own. It leaves out those that a bind mount of the
-// dataset above them has brought along, and those of service addresses.
-func (m pathMap) binds(table mounts.Table) (all []*tarnv1.BindMount) {
-	isBind := map[string]bool{} // by the id of the mount
-	for _, mount := range table {
-		name := zfs.DatasetOf(mount)
-		isBind[mount.ID] = m.wanted(name) && m.datasets[name].Mountpoint != "" && mount.Dir != m.datasets[name].Mountpoint
+// addMounts adds the bind mounts of the wanted datasets, and the mounts of a boot that need them. away are the bind
+// mounts that come back with their datasets.
+func (s Server) addMounts(out *tarnv1.Ways, m pathMap, away []*tarnv1.BindMount) {
+	var wanted []binds.Dataset
+	for dir, name := range m.homes {
+		wanted = append(wanted, binds.Dataset{Name: name, Home: dir})
 	}
-	for _, mount := range table {
-		if isBind[mount.ID] && !isBind[mount.Parent] && !mount.IsOfEndpoint() {
-			home := m.datasets[mount.Source].Mountpoint
-			own, _ := table.At(home)
-			options := strings.Join(table.BindOptions(mount, own), ",")
-			all = m.addBind(all, &tarnv1.BindMount{Dataset: mount.Source, Path: mount.Dir, Source: path.Join(home, mount.Root), Options: options})
+	host := binds.Host{Mounts: s.Mounts, Fstab: s.Fstab, Link: s.Link}
+	isBind := map[string]bool{}
+	for _, b := range host.Find(wanted) {
+		isBind[b.Dir] = true
+		if there, _ := s.Mounts.At(b.Dir); !isBroughtAlong(there, s.Mounts.ParentOf(there), isBind) {
+			out.Binds = m.addBind(out.GetBinds(), bindMountOf(b))
 		}
 	}
-	return all
+	for _, b := range away {
+		out.Binds = m.addBind(out.GetBinds(), b)
+	}
+	for _, e := range host.Early(wanted) {
+		out.EarlyMounts = append(out.EarlyMounts, &tarnv1.EarlyMount{
+			Dataset: e.Dataset, Line: int32(e.Line.Number), Unit: e.Line.Unit, Path: e.Path, Mountpoint: e.Line.Dir,
+			StopsBoot: e.StopsBoot, Foreign: e.Foreign,
+		})
+	}
 }
 
-// bindsOf returns the bind mounts of the wanted datasets that a boot makes.
-func (m pathMap) bindsOf(fstab []mounts.FstabLine) (all []*tarnv1.BindMount) {
-	for _, line := range fstab {
-		if s := m.boundBy(line); m.wanted(s.dataset) {
-			source := path.Join(m.datasets[s.dataset].Mountpoint, s.inside)
-			all = append(all, &tarnv1.BindMount{Dataset: s.dataset, Path: line.Dir, Source: source, Options: strings.Join(line.Options, ",")})
-		}
-	}
-	return all
+// isBroughtAlong reports whether a mount lies in another bind mount, which stands for both.
+func isBroughtAlong(mount, parent mounts.Mount, isBind map[string]bool) bool {
+	return isBind[parent.Dir] && parent.Dir != mount.Dir
 }
 
-// boundBy returns the directory of which a line makes a bind mount at boot. It is zero for other lines.
-func (m pathMap) boundBy(line mounts.FstabLine) spot {
-	if !line.BindsAtBoot() {
-		return spot{}
-	}
-	return m.resolve(line.Source)
-}
-
-// earlyMounts returns the lines that fail at a boot, since a directory of theirs lies in one of the datasets. It leaves
-// out those that do no harm, and that tarn makes later.
-func (m pathMap) earlyMounts(fstab []mounts.FstabLine) (all []*tarnv1.EarlyMount) {
-	for _, line := range fstab {
-		early := &tarnv1.EarlyMount{Line: int32(line.Number), StopsBoot: line.StopsBoot(), Foreign: !m.wanted(m.boundBy(line).dataset)}
-		if early.Dataset, early.Path = m.holderOfDir(line.Dir), line.Dir; early.GetDataset() == "" && line.BindsAtBoot() {
-			early.Dataset, early.Path, early.Foreign = m.holderOfDir(line.Source), line.Source, false
-		}
-		if early.GetDataset() != "" && !line.Has("noauto") && m.homes[line.Dir] == "" && (early.GetStopsBoot() || early.GetForeign()) {
-			all = append(all, early)
-		}
-	}
-	return all
-}
-
-// holderOfDir returns the dataset that tarn has to mount before a directory exists, or "". The directory may lie in
-// one of its bind mounts.
-func (m pathMap) holderOfDir(dir string) string {
-	for ; path.IsAbs(dir) && dir != "/"; dir = path.Dir(dir) {
-		if name := cmp.Or(m.homes[path.Dir(dir)], m.spots[path.Dir(dir)].dataset); m.wanted(name) {
-			return name
-		}
-	}
-	return ""
+func bindMountOf(b binds.Bind) *tarnv1.BindMount {
+	return &tarnv1.BindMount{Dataset: b.Dataset, Path: b.Dir, Source: b.Source(), Options: b.Options, Error: b.Error}
 }
 
 // addBind adds a bind mount to the map and to a list, or completes its entry there.

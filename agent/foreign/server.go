@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/binds"
 	"tarn/agent/export"
 	"tarn/internal/mounts"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -13,8 +14,10 @@ import (
 
 // Server is the state of a host at one moment.
 type Server struct {
-	Mounts  mounts.Table
-	Fstab   []mounts.FstabLine
+	Mounts mounts.Table
+	Fstab  []mounts.FstabLine
+	// Link is binds.Host.Link.
+	Link    func(name string) string
 	Exports []export.ForeignEntry
 	// Unread are the files with exports that could not be read.
 	Unread []string
@@ -23,7 +26,7 @@ type Server struct {
 // Read looks at this host.
 func Read(config export.KernelConfig) (s Server, err error) {
 	s.Exports, s.Unread = export.ForeignEntries(config)
-	s.Fstab = mounts.ReadFstab(mounts.FstabFile)
+	s.Fstab, s.Link = mounts.ReadBoot(mounts.Etc), binds.OfRoot
 	table, err := mounts.Current()
 	s.Mounts = table.WithHostOptions()
 	return s, err
@@ -43,11 +46,8 @@ type Dataset struct {
 // To returns the ways to datasets, which are sorted by name. away are the bind mounts that come back with their datasets.
 func (s Server) To(datasets []Dataset, away []*tarnv1.BindMount) *tarnv1.Ways {
 	m := newMap(s.Mounts, datasets)
-	out := &tarnv1.Ways{UnreadFiles: s.Unread, Binds: m.binds(s.Mounts)}
-	for _, b := range slices.Concat(away, m.bindsOf(s.Fstab)) {
-		out.Binds = m.addBind(out.GetBinds(), b)
-	}
-	out.EarlyMounts = m.earlyMounts(s.Fstab)
+	out := &tarnv1.Ways{UnreadFiles: s.Unread}
+	s.addMounts(out, m, away)
 	for _, e := range s.Exports {
 		found := m.follow(e)
 		out.Exports = append(out.Exports, found...)

@@ -59,7 +59,7 @@ func (w *Watch) Run(ctx context.Context) error {
 	var last string
 	left := 0
 	for range loop.Ticks(ctx, lookEvery) {
-		now := fmt.Sprint(w.Replicas.Revision(), mounts.Changes(), export.ForeignStamp(w.Kernel), mounts.ReadFstab(mounts.FstabFile))
+		now := fmt.Sprint(w.Replicas.Revision(), mounts.Changes(), export.ForeignStamp(w.Kernel), mounts.ReadBoot(mounts.Etc))
 		if now != last {
 			last, left = now, looksAfterChange
 		}

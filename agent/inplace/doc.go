@@ -5,7 +5,5 @@
 // decides which datasets outside of the base the helper changes and the dead-man fences. Names and paths
 // come from other hosts, so a claim is checked before it is recorded.
 //
-// It also keeps the bind mounts of all replicas, so that they come back with them.
-//
-// It imports zfs.
+// It imports zfs and binds.
 package inplace

@@ -10,15 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/internal/display"
+	"tarn/internal/mountpoint"
 	"tarn/internal/mounts"
 	"tarn/zfs"
 )
 
 // As with plain ZFS, the mountpoint of a member takes files while the member is not mounted. So it does from an NFS client
 // or a container that sees only the parent. The member's mount then hides them. zfs-fuse refuses such a mount.
-
-// maxSearched limits the directories that a search reads below one mountpoint, and the entries that it reads of each.
-const maxSearched = 1000
 
 // checkHidden implements CheckHidden. A search can hang with its pool, so the caller does not wait for long.
 func (s *Store) checkHidden(ctx context.Context, p Place) error {
@@ -93,32 +91,5 @@ func hiddenBy(m, parent mounts.Mount) string {
 		return ""
 	}
 	defer top.Close() //nolint:errcheck // it was not written
-	return firstFile(top, below(m, parent))
-}
-
-// firstFile returns a file below dir, or "". Empty directories do not count: ZFS leaves them when it mounts a child
-// before its parent.
-func firstFile(top *os.Root, dir string) string {
-	dirs := []string{dir}
-	for i := 0; i < min(len(dirs), maxSearched); i++ {
-		for _, e := range entriesOf(top, dirs[i]) {
-			name := path.Join(dirs[i], e.Name())
-			if !e.IsDir() {
-				return name
-			}
-			dirs = append(dirs, name)
-		}
-	}
-	return ""
-}
-
-// entriesOf reads a directory without changing its access time, which would have to be sent.
-func entriesOf(top *os.Root, dir string) []os.DirEntry {
-	f, err := top.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOATIME, 0)
-	if err != nil {
-		return nil
-	}
-	defer f.Close()                      //nolint:errcheck // it was not written
-	entries, _ := f.ReadDir(maxSearched) // an empty directory gives io.EOF
-	return entries
+	return mountpoint.FirstFile(top, below(m, parent))
 }

@@ -144,7 +144,9 @@ func (s *Store) mount(ctx context.Context, r Record) error {
 	if err != nil {
 		return err
 	}
+	coverAgain := uncoverAwhile(r)
 	if err := s.mountBeneath(ctx, r, r.Nested || len(above) > 0, list); err != nil {
+		coverAgain()
 		return err
 	}
 	return s.mountAutomatic(ctx, r, list[1:])
@@ -252,9 +254,11 @@ func (s *Store) mountOnce(ctx context.Context, r Record) error {
 		return err
 	}
 	dir, mounts := list[0].Mountpoint, zfs.Mounts()
+	defer uncoverAwhile(r)()
 	above := s.enclosing(r.Place, dir)
 	for _, outer := range above {
 		if !s.cfg.NoPaths && firstUnmounted([]Record{outer}, mounts) != "" {
+			defer uncoverAwhile(outer)()
 			s.reseal(outer, Record{})
 			defer s.reseal(Record{}, outer)
 			defer removeEmpty(dir, outer.mountpoint())

@@ -7,63 +7,22 @@ import (
 	"path"
 
 	"golang.org/x/sys/unix"
-)
 
-// fsImmutable is FS_IMMUTABLE_FL of ioctl_iflags(2).
-const fsImmutable = 0x10
+	"tarn/internal/mountpoint"
+)
 
 // Seal sets or clears the immutable flag of the directory below the mountpoint dir, so that nothing can be
 // written there while its dataset is not mounted. It creates the directory that is to be sealed.
+// A cover ends with the seal.
 func Seal(dir string, sealed bool) error {
 	if sealed {
 		if err := makeDirs(dir); err != nil {
 			return err
 		}
-	}
-	return sealBelowMounts(dir, unix.O_DIRECTORY, sealed)
-}
-
-// sealBelowMounts sets or clears the immutable flag of the directory or file that the mounts at a path cover. It opens
-// that with the further flags.
-func sealBelowMounts(dir string, further int, sealed bool) error {
-	below, err := openBelowMounts(dir, further)
-	if err != nil {
+	} else if err := mountpoint.Uncover(dir); err != nil {
 		return err
 	}
-	defer unix.Close(below)
-	flags, err := unix.IoctlGetUint32(below, unix.FS_IOC_GETFLAGS)
-	if err == nil && (flags&fsImmutable != 0) != sealed {
-		err = unix.IoctlSetPointerInt(below, unix.FS_IOC_SETFLAGS, int(flags^fsImmutable))
-	}
-	if err != nil {
-		return &os.PathError{Op: "chattr", Path: dir, Err: err}
-	}
-	return nil
-}
-
-// isSealedBelowMounts is false if the flag cannot be read.
-func isSealedBelowMounts(dir string) bool {
-	below, err := openBelowMounts(dir, 0)
-	if err != nil {
-		return false
-	}
-	defer unix.Close(below)
-	flags, err := unix.IoctlGetUint32(below, unix.FS_IOC_GETFLAGS)
-	return err == nil && flags&fsImmutable != 0
-}
-
-func openBelowMounts(dir string, further int) (int, error) {
-	// A copy of the parent's mount has nothing mounted on it.
-	parent, err := unix.OpenTree(unix.AT_FDCWD, path.Dir(dir), unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
-	if err != nil {
-		return -1, &os.PathError{Op: "open_tree", Path: path.Dir(dir), Err: err}
-	}
-	defer unix.Close(parent)
-	below, err := unix.Openat(parent, path.Base(dir), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC|further, 0)
-	if err != nil {
-		return -1, &os.PathError{Op: "open", Path: dir, Err: err}
-	}
-	return below, nil
+	return mountpoint.Seal(dir, unix.O_DIRECTORY, sealed)
 }
 
 // makeDirs is os.MkdirAll with the mode 755 whatever the umask, so that users can reach the mount.

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"tarn/agent/binds"
 	"tarn/internal/loop"
 	"tarn/zfs"
 )
@@ -90,8 +90,6 @@ type Config struct {
 	Secrets []string
 	// Taken returns the mountpoints of further replicas. Optional.
 	Taken func() []string
-	// Fstab is the file with the bind mounts of a boot. Default /etc/fstab.
-	Fstab string
 	// Unsealed is called if the directory below a mountpoint cannot be sealed. If it is nil, none is sealed.
 	Unsealed func(dir string, err error)
 }
@@ -104,7 +102,7 @@ type Store struct {
 	all        atomic.Pointer[contents] // replaced, never modified
 	turns      turns
 	departures departures
-	binds      bindState
+	binds      *binds.Keeper
 	searching  sync.Map // the pools on which a search for hidden files runs
 	// sources are the places of kind Source, by replica. They are kept apart, so that no check of the others accepts them.
 	sources atomic.Pointer[sources]
@@ -115,7 +113,7 @@ func Open(cfg Config) (*Store, error) {
 	all, err := loadContents(cfg.Dir)
 	backedUp, unread := load[Record](filepath.Join(cfg.Dir, sourcesFile))
 	s := &Store{cfg: cfg, change: loop.NewTurn(), replay: loop.NewTurn()}
-	s.binds = bindState{turn: loop.NewTurn(), missing: map[string]time.Time{}, leaving: map[string]time.Time{}}
+	s.binds = s.newKeeper()
 	s.all.Store(&all)
 	s.sources.Store(newSources(backedUp))
 	return s, errors.Join(err, unread)

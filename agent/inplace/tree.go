@@ -12,6 +12,7 @@ import (
 
 	"tarn/agent/naming"
 	"tarn/internal/display"
+	"tarn/internal/mountpoint"
 	"tarn/zfs"
 )
 
@@ -54,6 +55,9 @@ const (
 	Defer Op = "defer"
 	// Spare keeps Place.Dataset, which has no copy, from inheriting tarn's properties, unless it is mounted in the tree.
 	Spare Op = "spare"
+	// Cover and Uncover set and remove the cover of a replica's mountpoint. Mount and Replay need neither.
+	Cover   Op = "cover"
+	Uncover Op = "uncover"
 	// Flush calls zfs.FlushVolume for the sources on the pool Place.Dataset.
 	Flush Op = "flush"
 	// CheckSecrets returns a Refusal if Place.Dataset, or with Place.Tree a dataset below it, has tarn's own keys and is not
@@ -83,6 +87,10 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.deferMount(ctx, p)
 	case op == Spare:
 		return s.spare(ctx, p)
+	case op == Cover:
+		return mountpoint.Cover(r.covered()...)
+	case op == Uncover:
+		return mountpoint.Uncover(r.sealed())
 	case op == Flush:
 		return s.flushVolumes(p.Dataset)
 	case op == CheckSecrets:

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/agent/binds"
 	"tarn/agent/datasethome"
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
@@ -48,7 +49,7 @@ type Orphans struct {
 	Yield    func(context.Context)              // called before each sweep of Run, to let urgent work go first; optional
 	Leased   func(replica, dataset string) bool // reports whether the dataset may be written; if nil, none may
 	// Binds is replicate.Config.Binds. Optional.
-	Binds func(ctx context.Context, event inplace.BindEvent, replicaID, dataset string)
+	Binds func(ctx context.Context, event binds.Event, replicaID, dataset string)
 	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
 	Endpoints func(context.Context) (map[string]string, error)
 	Log       *slog.Logger
@@ -220,7 +221,7 @@ func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset, unexport func(con
 		return err
 	}
 	if o.Binds != nil {
-		o.Binds(ctx, inplace.Unbind, d.User[naming.MarkReplica].Value, d.Name)
+		o.Binds(ctx, binds.Unbind, d.User[naming.MarkReplica].Value, d.Name)
 	}
 	if tree := inventory.TreeOf(d); tree != "" && o.Places != nil {
 		_ = o.Places.Do(ctx, inplace.Clear, inplace.Place{Replica: d.User[naming.MarkReplica].Value, Tree: tree}) // the unmount fails, too

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"tarn/agent/binds"
 	"tarn/agent/export"
-	"tarn/agent/inplace"
 	"tarn/agent/mirror"
 	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -341,7 +341,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 		return a, changesPlace(asked), err
 	case verbBinds:
 		a.Binds, err = s.binds(ctx, asked.Args)
-		return a, len(asked.Args) > 0 && asked.Args[0] != string(inplace.Routine), err
+		return a, len(asked.Args) > 0 && asked.Args[0] != string(binds.Routine), err
 	case verbTargetStart, verbTargetStop:
 		return a, true, s.target(ctx, asked)
 	case verbUnbound:

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"tarn/agent/binds"
 	"tarn/agent/endpoint"
 	"tarn/agent/inplace"
 	"tarn/zfs"
@@ -113,8 +114,8 @@ type answer struct {
 	Endpoints []endpoint.Status `json:"endpoints,omitempty"`
 	Features  map[string]string `json:"features,omitempty"`
 	// Report is an encoded tarn.v1.ReplicaReport.
-	Report []byte         `json:"report,omitempty"`
-	Binds  []inplace.Bind `json:"binds,omitempty"`
+	Report []byte       `json:"report,omitempty"`
+	Binds  []binds.Bind `json:"binds,omitempty"`
 	// Obstacle is the reason why a place is not granted.
 	Obstacle inplace.Refusal `json:"obstacle,omitempty"`
 }

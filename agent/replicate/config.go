@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"time"
 
+	"tarn/agent/binds"
 	"tarn/agent/cadence"
 	"tarn/agent/datasethome"
-	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
@@ -111,7 +111,7 @@ type Config struct {
 	// Containers lists the containers that have a replica or its members mounted, and are not bound to it. Optional.
 	Containers func(ctx context.Context, replicaID string) ([]string, error)
 	// Binds is told before the replica is unmounted, after it is mounted, and when it has left. Optional.
-	Binds func(ctx context.Context, event inplace.BindEvent, replicaID, dataset string)
+	Binds func(ctx context.Context, event binds.Event, replicaID, dataset string)
 	// Cover stands in for Exports.Remove if the dataset stays mounted. Optional.
 	Cover func(ctx context.Context, mountpoint string) error
 	// OnlyForeignExport reports whether other programs export a mountpoint, and tarn does not. Optional.

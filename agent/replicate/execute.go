@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"tarn/agent/binds"
 	"tarn/agent/datasethome"
-	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -178,7 +178,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		if err := w.mount(ctx); err != nil {
 			return err
 		}
-		w.tellBinds(ctx, inplace.Rebind)
+		w.tellBinds(ctx, binds.Rebind)
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
 		w.s.foundMount = false
 		w.mountSeen()
@@ -277,7 +277,7 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE && !reverts || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.Role != inventory.RoleReplica
 	force := over && !w.s.mustRemount() && f != nil && f.count >= forceAfter
-	w.tellBinds(ctx, inplace.Unbind)
+	w.tellBinds(ctx, binds.Unbind)
 	if w.s.unclaimed() { // root does not know it as a part of its tree
 		return w.cfg.Engine.Unmount(ctx, name, force)
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"tarn/agent/inplace"
+	"tarn/agent/binds"
 	"tarn/agent/inventory"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -34,7 +34,7 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	}
 	if a.kind == doExport {
 		if w.s.export == nil || !w.s.export.active { // an unmount may have been given up
-			w.tellBinds(ctx, inplace.Rebind)
+			w.tellBinds(ctx, binds.Rebind)
 		}
 		if err := w.awaitTreeForExport(ctx); err != nil {
 			return err

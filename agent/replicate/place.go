@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/adoption"
+	"tarn/agent/binds"
 	"tarn/agent/datasethome"
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
@@ -163,14 +164,23 @@ func (w *Worker) leftAlone() bool {
 func (w *Worker) finish(ctx context.Context) error {
 	err := w.stopTarget(ctx)
 	if err == nil {
-		w.tellBinds(ctx, inplace.ForgetBinds)
+		w.tellBinds(ctx, binds.Forget)
 		err = w.home().Release(ctx)
 	}
 	w.s.gone = err == nil
 	return err
 }
 
-func (w *Worker) tellBinds(ctx context.Context, event inplace.BindEvent) {
+// rebindCopy returns the bind mounts of a copy whose unmount was given up. Those of an active replica return with its export.
+func (w *Worker) rebindCopy(ctx context.Context) {
+	stays := w.s.mounted() && w.s.f.ds.ReadOnly && w.failures[doUnmount] == nil
+	if stays && !w.rebound {
+		w.tellBinds(ctx, binds.Rebind)
+	}
+}
+
+func (w *Worker) tellBinds(ctx context.Context, event binds.Event) {
+	w.rebound = event == binds.Rebind
 	if w.cfg.Binds != nil {
 		w.cfg.Binds(ctx, event, w.cfg.ReplicaID, w.l.dataset())
 	}

@@ -98,6 +98,7 @@ func (w *Worker) round(ctx context.Context) {
 			w.lookForUsers(ctx)
 			w.lookForObstacles(ctx)
 			w.dropOldFailures(begun)
+			w.rebindCopy(ctx)
 			w.startComparison(ctx)
 			w.tellTeam()
 			w.report()

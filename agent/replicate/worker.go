@@ -57,6 +57,7 @@ type Worker struct {
 	stale    bool      // facts have to be read again
 	compare  bool      // a full compare was asked for
 	failures map[kind]*failure
+	rebound  bool // root was told of a mount, and of no unmount since
 	refusal  *failure
 	code     tarnv1.ReplicaErrorCode
 	pull     *running

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"syscall"
 
+	"tarn/agent/binds"
 	"tarn/agent/conf"
 	"tarn/agent/datasethome"
 	"tarn/agent/export"
@@ -207,7 +208,10 @@ func (d *Departure) PlainExports(cfg conf.Config) (lines []string, err error) {
 
 // ReturnBinds restores the bind mounts that tarn has removed, and ends their record. It requires root, and a helper that is
 // stopped.
-func ReturnBinds(cfg conf.Config) error { return inplace.ReturnBinds(cfg.RootDir()) }
+func ReturnBinds(cfg conf.Config) error { return binds.Return(cfg.RootDir()) }
+
+// CoverShares makes the paths of the shares in place that are not mounted give an error. It requires root.
+func CoverShares(cfg conf.Config) error { return inplace.CoverAll(cfg.RootDir()) }
 
 // ForgetBackups ends the agent's rights to all sources of backups. It requires root, and a helper that is stopped.
 func ForgetBackups(cfg conf.Config) error { return inplace.ForgetSources(cfg.RootDir()) }

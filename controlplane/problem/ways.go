@@ -32,7 +32,8 @@ func (t *tally) checkWays(h *tarnv1.Host) {
 				t.shareText(s), binds[i].GetPath(), h.GetName(), binds[i].GetError(), f.command)
 		} else if early := found.GetWays().GetEarlyMounts(); len(early) > 0 {
 			f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST, "tarn runbook lost-bind-mount"
-			t.addProblem(f, "%s will not boot because of %s: %s. Add the option nofail to that line.", h.GetName(), t.shareText(s), display.EarlyMount(early[0]))
+			t.addProblem(f, "%s will not boot because of %s: %s. On that host, %s.",
+				h.GetName(), t.shareText(s), display.EarlyMount(early[0]), display.EarlyMountRemedy(early[0]))
 		}
 	}
 }

@@ -176,7 +176,7 @@ func (r *replication) accessObstacle(plan *tarnv1.ReplicatePlan, c accessCompari
 		return refused(cause.InUse, "%s: %s", host, found.GetObstacle()).next("end the exports of the datasets, and name their clients with --allow and --allow-ro")
 	case fstab >= 0:
 		return refused(cause.InUse, "%s would not boot: %s", host, display.EarlyMount(c.ways.GetEarlyMounts()[fstab])).
-			next("add the option nofail to that line, and repeat the command")
+			next("%s, and repeat the command", display.EarlyMountRemedy(c.ways.GetEarlyMounts()[fstab]))
 	}
 	return c.checkNamed()
 }

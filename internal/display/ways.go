@@ -94,7 +94,19 @@ func Grant(g *tarnv1.ClientGrant) string {
 	return g.GetClient() + " (" + strings.Join(parts, ", ") + ")"
 }
 
-// EarlyMount says why a line of /etc/fstab fails at a boot.
+// EarlyMount says why a mount fails at a boot.
 func EarlyMount(m *tarnv1.EarlyMount) string {
-	return fmt.Sprintf("line %d of /etc/fstab needs %s before tarn has mounted it", m.GetLine(), m.GetPath())
+	origin := fmt.Sprintf("line %d of /etc/fstab", m.GetLine())
+	if m.GetUnit() != "" {
+		origin = "the unit " + m.GetUnit()
+	}
+	return fmt.Sprintf("%s needs %s before tarn has mounted it", origin, m.GetPath())
+}
+
+// EarlyMountRemedy says how a boot goes on although the mount fails.
+func EarlyMountRemedy(m *tarnv1.EarlyMount) string {
+	if m.GetUnit() == "" {
+		return fmt.Sprintf("add the option nofail to line %d of /etc/fstab", m.GetLine())
+	}
+	return fmt.Sprintf("run `systemctl disable %[1]s && systemctl add-wants local-fs.target %[1]s`", ShellWord(m.GetUnit()))
 }

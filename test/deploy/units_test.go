@@ -13,6 +13,7 @@ import (
 // locked up, 100 is a plain root service.
 var exposure = map[string]int{
 	"tarn-controlplane.service": 14, "tarn-backup.service": 14, "tarn-agent.service": 18, "tarn-helper.service": 48, "tarn-deadman.service": 48,
+	"tarn-cover.service": 48,
 }
 
 // judgeUnits lets systemd read the installed units, and holds each to its exposure.

@@ -150,7 +150,7 @@ type risk struct{ name, suites, dirs string }
 // risks has the choices for a large change. A file belongs to its nearest directory here.
 var risks = []risk{
 	{"leases, promotion, Raft", "sim chaos", "agent/deadman agent/lease agent/rights controlplane/assignment controlplane/consensus controlplane/pair controlplane/reconcile"},
-	{"foreign exports, bind mounts", "servers-exports", "agent/foreign"},
+	{"foreign exports, bind mounts", "servers-exports", "agent/binds agent/foreign"},
 	{"trees, mounts", "servers-tree", "agent/datasethome agent/inplace agent/treediff"},
 	{"exports, boot", "servers-clients kernel-exports", "agent/export agent/units deploy"},
 	{"worker, ZFS", "crashes zfs kernel-conformance", "agent zfs"},

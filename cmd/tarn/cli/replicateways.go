@@ -147,7 +147,7 @@ func stepsToKeep(access *tarnv1.AccessPlan, ways *tarnv1.Ways) (steps []string) 
 	}
 	for _, m := range ways.GetEarlyMounts() {
 		if m.GetStopsBoot() {
-			add(fmt.Sprintf("add the option nofail to line %d of /etc/fstab (%s), or the host does not boot", m.GetLine(), m.GetPath()))
+			add(fmt.Sprintf("%s (%s), or the host does not boot", display.EarlyMountRemedy(m), m.GetPath()))
 		}
 	}
 	anyPort := func(e *tarnv1.ForeignExport) bool { return e.GetGrant().GetAnyPort() }
@@ -195,12 +195,13 @@ func printOtherWays(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarn
 	}
 	for _, m := range ways.GetEarlyMounts() {
 		if m.GetForeign() {
-			planLine(w, "%s; tarn does not make that mount, so run `mount %s` whenever the share has been mounted", display.EarlyMount(m), shellWord(m.GetPath()))
+			planLine(w, "%s; tarn does not make that mount, so run `mount %s` whenever the share has been mounted", display.EarlyMount(m),
+				shellWord(cmp.Or(m.GetMountpoint(), m.GetPath())))
 		}
 	}
 	if users := ways.GetContainers(); len(users) > 0 {
 		planLine(w, "it is mounted in containers or services, by %s", strings.Join(users, ", "))
-		planLine(w, "after a boot tarn mounts it later than ZFS would: bind them to the share, or they find an empty directory (%s)", programsPage)
+		planLine(w, "after a boot tarn mounts it later than ZFS would: bind them to the share, or they cannot read it (%s)", programsPage)
 	}
 	if disks := ways.GetProxmoxDisks(); len(disks) > 0 {
 		planLine(w, "Proxmox mounts %s whenever it starts the container, also on a host that has lost the share", command.SomeOf(disks))

@@ -15,11 +15,13 @@ import (
 	"tarn/agent/conf"
 	"tarn/agent/deadman"
 	"tarn/agent/helper"
+	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/notify"
 	"tarn/internal/durable"
+	"tarn/internal/mountpoint"
 	"tarn/metrics"
 )
 
@@ -159,17 +161,24 @@ func (a *App) runAgent(ctx context.Context, cfg conf.Config) error {
 type HelperCmd struct {
 	File        string `arg:"" optional:"" name:"config" help:"Path of agent.toml. Defaults to the value of --config." type:"path"`
 	DeadmanOnly bool   `help:"Only start dead-man processes, for requests on helper.deadman_socket."`
+	Covers      string `hidden:"" enum:",on,off" default:"" help:"Only set or remove the covers of unmounted shares, as tarn-cover.service does."`
 }
 
 // Run starts the helper, the root process that performs privileged operations for an unprivileged
 // agent.
 func (c *HelperCmd) Run(ctx context.Context, a *App) error {
+	if c.Covers == "off" { // the configuration may be gone
+		return mountpoint.UncoverAll()
+	}
 	path, cfg, deadman, err := loadAgentConfig(a, c.File)
 	if err != nil {
 		return err
 	}
 	if err := helper.CheckFile(path); err != nil {
 		return command.Usage("%w", err)
+	}
+	if c.Covers == "on" {
+		return rootcmd.CoverShares(cfg)
 	}
 	serving, err := a.readyNotifier()
 	if err != nil {

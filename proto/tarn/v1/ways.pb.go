@@ -581,7 +581,8 @@ func (x *BindMount) GetError() string {
 	return ""
 }
 
-// EarlyMount is a line of /etc/fstab that needs a directory of a dataset. A boot reads it before tarn mounts the dataset.
+// EarlyMount is a line of /etc/fstab, or a mount unit, that needs a file of a dataset. A boot reads it before tarn mounts
+// the dataset.
 type EarlyMount struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
@@ -589,10 +590,14 @@ type EarlyMount struct {
 	Line int32 `protobuf:"varint,2,opt,name=line,proto3" json:"line,omitempty"`
 	// The directory in the dataset: the line's source, or its mountpoint.
 	Path string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
-	// The line lacks the option nofail.
+	// The boot ends in emergency mode.
 	StopsBoot bool `protobuf:"varint,4,opt,name=stops_boot,json=stopsBoot,proto3" json:"stops_boot,omitempty"`
 	// It mounts another file system there. tarn makes only the bind mounts of its own datasets.
-	Foreign       bool `protobuf:"varint,5,opt,name=foreign,proto3" json:"foreign,omitempty"`
+	Foreign bool `protobuf:"varint,5,opt,name=foreign,proto3" json:"foreign,omitempty"`
+	// The name of the mount unit. It has no line.
+	Unit string `protobuf:"bytes,6,opt,name=unit,proto3" json:"unit,omitempty"`
+	// Where it mounts. Agents of 0.9 leave it empty.
+	Mountpoint    string `protobuf:"bytes,7,opt,name=mountpoint,proto3" json:"mountpoint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,6 +665,20 @@ func (x *EarlyMount) GetForeign() bool {
 		return x.Foreign
 	}
 	return false
+}
+
+func (x *EarlyMount) GetUnit() string {
+	if x != nil {
+		return x.Unit
+	}
+	return ""
+}
+
+func (x *EarlyMount) GetMountpoint() string {
+	if x != nil {
+		return x.Mountpoint
+	}
+	return ""
 }
 
 // ClientAccess names the NFS clients of the datasets of a new share.
@@ -1019,7 +1038,7 @@ const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\tR\x06source\x12\x18\n" +
 	"\aoptions\x18\x04 \x01(\tR\aoptions\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"\x87\x01\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\"\xbb\x01\n" +
 	"\n" +
 	"EarlyMount\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -1027,7 +1046,11 @@ const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\x04path\x18\x03 \x01(\tR\x04path\x12\x1d\n" +
 	"\n" +
 	"stops_boot\x18\x04 \x01(\bR\tstopsBoot\x12\x18\n" +
-	"\aforeign\x18\x05 \x01(\bR\aforeign\"\xc4\x01\n" +
+	"\aforeign\x18\x05 \x01(\bR\aforeign\x12\x12\n" +
+	"\x04unit\x18\x06 \x01(\tR\x04unit\x12\x1e\n" +
+	"\n" +
+	"mountpoint\x18\a \x01(\tR\n" +
+	"mountpoint\"\xc4\x01\n" +
 	"\fClientAccess\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x14\n" +
 	"\x05allow\x18\x02 \x03(\tR\x05allow\x12\x19\n" +

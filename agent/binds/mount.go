@@ -1,133 +1,18 @@
-package inplace
+package binds
 
 import (
 	"errors"
 	"fmt"
 	"os"
 	"path"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"tarn/internal/mountpoint"
 	"tarn/internal/mounts"
 	"tarn/zfs"
 )
-
-// replicaMounts are the mounts of one replica's dataset, or of a guest: a dataset below it that is no replica, and is
-// mounted inside it.
-type replicaMounts struct {
-	replica, dataset string
-	guest            bool
-	// home is its own mountpoint, and own the mount there, which is zero if there is none.
-	home   string
-	own    mounts.Mount
-	others []mounts.Mount
-}
-
-// mountsOfReplicas returns the mounts of the replicas in place and of the mounted ones below the bases, by id. Those of
-// guests are there by dataset.
-func (s *Store) mountsOfReplicas(table mounts.Table) map[string]replicaMounts {
-	all, ids := map[string]replicaMounts{}, map[string]string{}
-	for id, r := range s.records() {
-		if r.Kind == "" && r.Dataset != "" {
-			all[id], ids[r.Dataset] = replicaMounts{replica: id, dataset: r.Dataset, home: r.mountpoint()}, id
-		}
-	}
-	for _, mount := range table {
-		name := zfs.DatasetOf(mount)
-		replica, guest := s.replicaOf(ids, name)
-		if replica == "" {
-			continue
-		}
-		key := Bind{Replica: replica, Dataset: name, Guest: guest}.key()
-		m := all[key]
-		m.replica, m.guest = replica, guest
-		if _, isBind := s.binds.saved[mount.Dir]; m.home == "" && mount.Root == "/" && !isBind {
-			m.dataset, m.home = name, mount.Dir
-		}
-		if mount.Dir == m.home {
-			m.own = mount
-		} else {
-			m.others = append(m.others, mount)
-		}
-		all[key] = m
-	}
-	settleGuests(all)
-	return all
-}
-
-// settleGuests gives each guest to the innermost replica that it is mounted in, and drops those outside of all.
-func settleGuests(all map[string]replicaMounts) {
-	for key, guest := range all {
-		if !guest.guest {
-			continue
-		}
-		var host replicaMounts
-		for _, m := range all {
-			if !m.guest && len(m.home) > len(host.home) && strings.HasPrefix(guest.home, m.home+"/") {
-				host = m
-			}
-		}
-		if guest.replica = host.replica; host.replica == "" {
-			delete(all, key)
-		} else {
-			all[key] = guest
-		}
-	}
-}
-
-// replicaOf returns the replica that a dataset is, or the one above it. inPlace has the ids by dataset.
-func (s *Store) replicaOf(inPlace map[string]string, dataset string) (id string, guest bool) {
-	if _, belowBase := s.cfg.Bases[path.Dir(dataset)]; belowBase && zfs.ValidateComponent(path.Base(dataset)) == nil {
-		return path.Base(dataset), false
-	}
-	for name := dataset; name != "." && !strings.Contains(dataset, "@"); name = path.Dir(name) {
-		if inPlace[name] != "" {
-			return inPlace[name], name != dataset
-		}
-	}
-	return "", false
-}
-
-func (m replicaMounts) isMounted() bool { return m.own.ID != "" }
-func (m replicaMounts) writable() bool  { return m.isMounted() && !mounts.IsReadOnly(m.own.Options) }
-
-// isVisibleAt reports whether a directory shows the mounted dataset, and not a later mount.
-func (m replicaMounts) isVisibleAt(table mounts.Table, dir string) bool {
-	there, _ := table.At(dir)
-	return m.isMounted() && there.Device == m.own.Device
-}
-
-func (m replicaMounts) has(dir string) bool {
-	return slices.ContainsFunc(m.others, func(mount mounts.Mount) bool { return mount.Dir == dir })
-}
-
-// madeByHand returns the bind mounts beside a mounted dataset, without the copies that propagation has made of any of
-// its mounts, and without that of its service address. Those come and go by themselves.
-func (m replicaMounts) madeByHand(table mounts.Table) (all []mounts.Mount) {
-	if !m.isMounted() {
-		return nil
-	}
-	for _, mount := range m.others {
-		isCopy := func(first mounts.Mount) bool { return table.CoverSame(first, mount) && table.ParentOf(mount).Receives }
-		if !mount.IsOfEndpoint() && !isCopy(m.own) && !slices.ContainsFunc(all, isCopy) && !strings.HasSuffix(mount.Root, "//deleted") {
-			all = append(all, mount)
-		}
-	}
-	return all
-}
-
-// unmountOthers unmounts the bind mounts that are not in use. It leaves those whose unmount would propagate to the
-// dataset's own mount.
-func (m replicaMounts) unmountOthers(table mounts.Table) {
-	for _, mount := range slices.Backward(m.others) {
-		follows := m.isMounted() && table.CoverSame(m.own, mount) && table.ParentOf(mount).Receives
-		if visible, _ := table.At(mount.Dir); visible == mount && !follows {
-			_ = unix.Unmount(mount.Dir, unix.UMOUNT_NOFOLLOW) // the unmount of the dataset reports a failure
-		}
-	}
-}
 
 var (
 	errDirGone    = errors.New("its directory is missing")
@@ -159,8 +44,12 @@ func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
 	return os.NewSyscallError("move_mount", unix.MoveMount(clone, "", target, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH))
 }
 
-// isStandIn reports whether a mount is the one that systemd makes at a boot: of the empty directory at the source's path.
+// isStandIn reports whether a mount is the one that systemd makes at a boot: of the empty directory at the source's path,
+// or of its cover.
 func (b Bind) isStandIn(there mounts.Mount) bool {
+	if mountpoint.IsCover(there) {
+		return true
+	}
 	return there.ID != "" && there.Root != "/" && strings.HasSuffix(b.Source(), strings.TrimSuffix(there.Root, "//deleted"))
 }
 
@@ -230,7 +119,7 @@ func (b Bind) confine(table mounts.Table) {
 
 // dropMembers is for a plain bind mount after a boot. systemd has bound the empty directory, so the mounts of the whole
 // tree propagate to that. It leaves the recorded bind mounts.
-func (b Bind) dropMembers(table mounts.Table, recorded map[string]Bind) {
+func (b Bind) dropMembers(table mounts.Table, recorded record) {
 	there, _ := table.At(b.Dir)
 	if b.isRecursive() || table.ParentOf(there).Dir != b.Dir {
 		return
@@ -304,7 +193,7 @@ func hasFiles(dir int) bool {
 		return false
 	}
 	defer top.Close() //nolint:errcheck // it was not written
-	return firstFile(top, ".") != ""
+	return mountpoint.FirstFile(top, ".") != ""
 }
 
 // sealExisting seals the directory or the file of a bind mount, unless it has been removed.
@@ -312,8 +201,8 @@ func sealExisting(dir string) error {
 	if info, err := os.Lstat(dir); err != nil || !info.IsDir() && !info.Mode().IsRegular() {
 		return nil
 	}
-	return sealBelowMounts(dir, 0, true)
+	return mountpoint.Seal(dir, 0, true)
 }
 
-// unsealBind ignores a failure: the directory may be gone, or its file system may have no such flag.
-func unsealBind(dir string) { _ = sealBelowMounts(dir, 0, false) }
+// unseal ignores a failure: the directory may be gone, or its file system may have no such flag.
+func unseal(dir string) { _ = mountpoint.Seal(dir, 0, false) }

@@ -1,24 +1,28 @@
-package inplace
+package binds
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"tarn/internal/mountpoint"
 	"tarn/internal/mounts"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
 )
 
+func TestMain(m *testing.M) { os.Exit(realzfs.Main(m)) }
+
 // bindRig is a replica on a real pool, and a directory for its bind mounts.
 type bindRig struct {
 	*testing.T
-	store                       *Store
+	keeper                      *Keeper
+	replicas                    *Replicas
 	engine                      *zfs.Host
 	replica, dataset, home, out string
 }
@@ -30,14 +34,33 @@ func newBindRig(t *testing.T) *bindRig {
 	r := &bindRig{T: t, engine: e, replica: "r", dataset: pool.Name + "/media", home: pool.Dir + "/media", out: t.TempDir()}
 	must(t, unix.Mount("none", r.out, "tmpfs", 0, ""))
 	t.Cleanup(func() { must(t, unix.Unmount(r.out, unix.MNT_DETACH)) })
-	r.store, err = Open(Config{
-		Dir: t.TempDir(), Engine: e, Bases: map[string]string{pool.Name + "/tarn": pool.Dir + "/tarn"}, Fstab: r.out + "/fstab",
+	r.replicas = &Replicas{InPlace: []Dataset{{Name: r.dataset, Home: r.home, Replica: "r"}}, Bases: []string{pool.Name + "/tarn"}}
+	r.keeper = NewKeeper(Config{
+		Dir: t.TempDir(), Etc: r.out, Replicas: func() Replicas { return *r.replicas },
 		Unsealed: func(dir string, err error) { t.Logf("%s: %v", dir, err) },
+		Destroyed: func(ctx context.Context, name string) bool {
+			_, err := e.Datasets(ctx, name)
+			return errors.Is(err, zfs.ErrNotExist)
+		},
 	})
-	must(t, err, e.Create(t.Context(), r.dataset, nil, false), e.Mount(t.Context(), r.dataset))
-	must(t, r.store.Claim(t.Context(), Place{Replica: "r", Dataset: r.dataset, Path: r.home, Tree: "t"}), os.Mkdir(r.home+"/films", 0o755), os.WriteFile(r.home+"/films/a", nil, 0o644))
-	t.Cleanup(func() { must(t, r.store.Release(context.Background(), "r")) })
+	must(t, e.Create(t.Context(), r.dataset, nil, false), e.Mount(t.Context(), r.dataset))
+	must(t, os.Mkdir(r.home+"/films", 0o755), os.WriteFile(r.home+"/films/a", nil, 0o644))
 	return r
+}
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fence does what the dead-man does. The record is as late as a slow disk can make it.
+func (r *bindRig) fence() {
+	before := BeforeFence()
+	must(r.T, zfs.Fence(r.Context(), r.dataset))
+	r.tend(Routine)
+	must(r.T, before.Record(r.keeper.cfg.Dir, r.dataset, *r.replicas))
 }
 
 func (r *bindRig) bind(source, name string) string {
@@ -46,9 +69,9 @@ func (r *bindRig) bind(source, name string) string {
 	return dir
 }
 
-func (r *bindRig) tend(event BindEvent) []Bind {
+func (r *bindRig) tend(event Event) []Bind {
 	r.Helper()
-	all, err := r.store.TendBinds(r.Context(), event, r.replica)
+	all, err := r.keeper.Tend(r.Context(), event, r.replica)
 	must(r.T, err)
 	return all
 }
@@ -87,16 +110,14 @@ func TestBindMountsComeBackWithTheirDataset(t *testing.T) {
 	r.expect(whole, "sealed")
 	r.expect(films, "sealed")
 
-	var err error
-	r.store, err = Open(r.store.cfg)
-	must(t, err)
+	r.keeper = NewKeeper(r.keeper.cfg)
 	r.mount()
 	r.expect(whole, "rw")
 	r.expect(films, "ro")
-	_, err = os.Stat(films + "/a")
+	_, err := os.Stat(films + "/a")
 	must(t, err)
 
-	must(t, SealBinds(r.store.cfg.Dir, "r"), zfs.Fence(t.Context(), r.dataset))
+	r.fence()
 	r.expect(whole, "sealed")
 	must(t, r.engine.Set(t.Context(), r.dataset, map[string]string{zfs.PropReadOnly: "on"}))
 	r.mount() // as a copy
@@ -108,12 +129,9 @@ func TestBindMountsComeBackWithTheirDataset(t *testing.T) {
 
 	must(t, unix.Unmount(whole, 0))
 	r.expect(whole, "open")
-	r.tend(Routine)
-	r.store.binds.missing[whole] = time.Now().Add(-forgetAfter)
-	r.tend(Routine)
 	r.unmount()
 	r.expect(whole, "open") // a person has removed it
-	must(t, r.engine.Mount(t.Context(), r.dataset), ReturnBinds(r.store.cfg.Dir))
+	must(t, r.engine.Mount(t.Context(), r.dataset), Return(r.keeper.cfg.Dir))
 	r.expect(films, "ro")
 	must(t, unix.Unmount(films, 0))
 	r.expect(films, "open")
@@ -136,7 +154,7 @@ func TestBindMountFollowsNoLinkAndHidesNothing(t *testing.T) {
 	r.expect(films, "rw")
 	r.expect(used, "ro")
 	r.unmount()
-	if all := r.tend(ForgetBinds); len(all) > 0 {
+	if all := r.tend(Forget); len(all) > 0 {
 		t.Errorf("%+v remain", all)
 	}
 	r.expect(films, "open")
@@ -147,8 +165,7 @@ func (r *bindRig) addMember(name string) *bindRig {
 	m := *r
 	m.replica, m.dataset, m.home = name, r.dataset+"/"+name, r.home+"/"+name
 	must(r.T, r.engine.Create(r.Context(), m.dataset, nil, false), r.engine.Mount(r.Context(), m.dataset))
-	must(r.T, r.store.Claim(r.Context(), Place{Replica: name, Dataset: m.dataset, Path: m.home, Tree: "t", Nested: true}))
-	r.Cleanup(func() { must(r.T, r.store.Release(context.Background(), name)) })
+	r.replicas.InPlace = append(r.replicas.InPlace, Dataset{Name: m.dataset, Home: m.home, Replica: name})
 	return &m
 }
 
@@ -180,7 +197,7 @@ func TestBindMountShowsTheSameMembersAgain(t *testing.T) {
 	member.expect(member.home, "rw")
 	member.unmount()
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 }
 
 func TestBindMountInAnotherReplicaWaitsForIt(t *testing.T) {
@@ -202,7 +219,7 @@ func TestBindMountInAnotherReplicaWaitsForIt(t *testing.T) {
 	r.expect(inBind, "open") // a seal would be copied
 	holder.unmount()
 	r.unmount()
-	holder.tend(ForgetBinds)
+	holder.tend(Forget)
 }
 
 func TestBoundFileTakesNoWritesWhileAway(t *testing.T) {
@@ -219,7 +236,7 @@ func TestBoundFileTakesNoWritesWhileAway(t *testing.T) {
 		t.Errorf("the share has %q", text)
 	}
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 	must(t, os.Remove(file))
 }
 
@@ -239,7 +256,7 @@ func TestNewLineOfFstabIsMountedOnACopy(t *testing.T) {
 	r.tend(Routine)
 	r.expect(dir, "rw")
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 }
 
 // At a boot, systemd binds the empty directory, and the mounts of the tree propagate to that.
@@ -266,18 +283,8 @@ func TestPlainBindMountOfABootShowsNoMember(t *testing.T) {
 	early.unmount()
 	late.unmount()
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 	must(t, unix.Unmount(dir, 0))
-}
-
-func TestMountOfAServiceAddressIsNobodysBindMount(t *testing.T) {
-	own := mounts.Mount{ID: "2", Parent: "1", Root: "/", Dir: "/tank/media"}
-	offered := mounts.Mount{ID: "3", Parent: "1", Root: "/", Dir: mounts.EndpointRoot + "/a/addresses/r/tmpfs/media"}
-	byHand := mounts.Mount{ID: "4", Parent: "1", Root: "/", Dir: "/export/media"}
-	table := mounts.Table{{ID: "1", Root: "/", Dir: "/"}, own, offered, byHand}
-	if got := (replicaMounts{own: own, others: table[2:]}).madeByHand(table); len(got) != 1 || got[0] != byHand {
-		t.Errorf("recorded: %v", got)
-	}
 }
 
 func TestBindMountThatWasJustRemovedStaysAway(t *testing.T) {
@@ -285,16 +292,16 @@ func TestBindMountThatWasJustRemovedStaysAway(t *testing.T) {
 	removed, fenced, listed := r.bind("", "removed"), r.bind("", "fenced"), r.bind("", "listed")
 	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+listed+" none bind,nofail\n"), 0o600))
 	r.tend(Routine)
-	must(t, unix.Unmount(removed, 0), sealExisting(fenced), unix.Unmount(fenced, 0), unix.Unmount(listed, 0))
-	r.store.binds.missing[listed] = time.Now().Add(-forgetAfter)
+	must(t, unix.Unmount(removed, 0), unix.Unmount(listed, 0))
+	r.fence()
 	r.tend(Routine)
-	r.unmount()
 	r.expect(listed, "sealed")
 	r.mount()
 	r.expect(removed, "open")
 	r.expect(fenced, "rw")
+	r.expect(listed, "rw")
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 }
 
 func TestBindMountsOfUnusualPlacesComeBack(t *testing.T) {
@@ -315,7 +322,7 @@ func TestBindMountsOfUnusualPlacesComeBack(t *testing.T) {
 		r.expect(dir, "rw")
 	}
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 	must(t, unix.Unmount(pool, unix.MNT_DETACH))
 }
 
@@ -356,17 +363,54 @@ func TestLineOfFstabWaitsForItsExcludedDataset(t *testing.T) {
 	r.tend(Rebind)
 	r.expect(dir, "rw") // a directory has taken its place
 	r.unmount()
-	r.tend(ForgetBinds)
+	r.tend(Forget)
 }
 
-func TestGuestBelongsToTheReplicaThatItIsMountedIn(t *testing.T) {
-	all := map[string]replicaMounts{
-		"u": {replica: "u", home: "/tank/u"}, "m": {replica: "m", home: "/tank/u/m"},
-		"tank/u/m/cache": {replica: "m", guest: true, home: "/tank/u/cache"}, "tank/u/far": {replica: "u", guest: true, home: "/data"},
-	}
-	if settleGuests(all); len(all) != 3 || all["tank/u/m/cache"].replica != "u" {
-		t.Errorf("%+v", all)
-	}
+func TestBindMountByHandEndsWithTheBoot(t *testing.T) {
+	r := newBindRig(t)
+	byHand, listed := r.bind("", "chroot"), r.bind("", "listed")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+listed+" none bind,nofail\n"), 0o600))
+	r.unmount()
+	r.keeper = NewKeeper(r.keeper.cfg)
+	r.keeper.boot = "next"
+	r.tend(Routine)
+	r.expect(byHand, "open")
+	r.expect(listed, "sealed")
+	r.mount()
+	r.expect(byHand, "open")
+	r.expect(listed, "rw")
+	r.unmount()
+	r.tend(Forget)
+}
+
+func TestLineOfFstabIsSealedBelowTheBase(t *testing.T) {
+	r := newBindRig(t)
+	r.replica, *r.replicas = path.Base(r.dataset), Replicas{Bases: []string{path.Dir(r.dataset)}}
+	dir := r.bind("", "listed")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,nofail\n"), 0o600))
+	r.unmount()
+	r.tend(Routine)
+	r.expect(dir, "sealed")
+	r.mount()
+	r.expect(dir, "rw")
+	r.unmount()
+	r.tend(Forget)
+	r.tend(Routine)
+	r.expect(dir, "open")
+}
+
+func TestBindMountOfACoverGetsItsDataset(t *testing.T) {
+	r := newBindRig(t)
+	r.unmount()
+	must(t, os.MkdirAll(r.home, 0o755), mountpoint.Cover(r.home))
+	dir := r.bind("", "export")
+	must(t, os.WriteFile(r.out+"/fstab", []byte(r.home+" "+dir+" none bind,nofail\n"), 0o600))
+	r.tend(Routine)
+	must(t, mountpoint.Uncover(r.home))
+	r.mount()
+	r.expect(dir, "rw")
+	r.unmount()
+	r.tend(Forget)
 }
 
 // addGuest returns a rig for a dataset below the replica that is none itself.
