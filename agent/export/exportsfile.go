@@ -9,10 +9,12 @@ import (
 	"tarn/internal/mounts"
 )
 
-// parseExports reads a file in the format of exports(5). It skips the lines that name no absolute path.
+// parseExports reads a file in the format of exports(5). A line that names no absolute path gives no entry. It is the
+// rest of the entry before it, whose backslash has failed.
 func parseExports(file, text string) (all []ForeignEntry) {
 	var words []string
-	number, first := 0, 1
+	number, first, previous := 0, 1, 0
+	lines := strings.Count(strings.TrimSuffix(text, "\n"), "\n") + 1
 	for line := range strings.Lines(text + "\n\n") { // the last line may be continued, too
 		number++
 		more, continued := splitWords(strings.TrimRight(line, "\r\n"))
@@ -20,7 +22,11 @@ func parseExports(file, text string) (all []ForeignEntry) {
 			continue
 		}
 		if len(words) > 0 && strings.HasPrefix(words[0], "/") {
+			previous = len(all)
 			all = append(all, entriesOfLine(ForeignEntry{Path: path.Clean(words[0]), File: file, Line: first}, words[1:])...)
+		}
+		for i := previous; i < len(all) && len(words) > 0; i++ {
+			all[i].LastLine = min(number, lines)
 		}
 		words, first = nil, number+1
 	}
@@ -73,7 +79,7 @@ func PlainLines(table string, anyPort bool) (map[string]string, error) {
 	exports, err := readTable(table)
 	lines := map[string]string{}
 	for _, e := range exports {
-		entries, unfit := kernelEntries(e, anyPort, "mountpoint")
+		entries, unfit := kernelEntries(e, anyPort, "mountpoint", asAddresses)
 		words := []string{escapeSpaces(e.Mountpoint)}
 		for _, entry := range entries {
 			options := slices.DeleteFunc(entry.want, func(o string) bool { return strings.HasPrefix(o, "fsid=") || o == "secure" || o == "no_all_squash" })

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,15 +18,17 @@ type ForeignEntry struct {
 	Path, Client string
 	// Options are those in force, or else those of its line.
 	Options []string
-	// File and Line are zero if it is only in the server's table.
-	File string
-	Line int
+	// File and the lines are zero if it is only in the server's table.
+	File           string
+	Line, LastLine int
+	// NotInForce means that the server's table lacks it.
+	NotInForce bool
 }
 
 // ByZFS reports whether ZFS has made the entry from the property sharenfs.
 func (e ForeignEntry) ByZFS() bool { return filepath.Base(e.File) == "zfs.exports" }
 
-// ForeignEntries returns the entries of the server's files in their order, and then those that are only in its table.
+// ForeignEntries returns the entries of the server's table in their order, and then the others of its files.
 // unread has the files that exist, and could not be read. It needs no privileges.
 func ForeignEntries(config KernelConfig) (all []ForeignEntry, unread []string) {
 	k := &Kernel{config: config.defaults()}
@@ -37,10 +40,9 @@ func ForeignEntries(config KernelConfig) (all []ForeignEntry, unread []string) {
 		all = append(all, parseExports(file, string(text))...)
 	}
 	table, err := k.etab()
-	if err != nil {
-		unread = append(unread, k.config.Etab)
+	if followLinks(all, table); err != nil {
+		return all, append(unread, k.config.Etab)
 	}
-	followLinks(all, table)
 	return withTable(all, slices.DeleteFunc(table, k.isOwn)), unread
 }
 
@@ -60,22 +62,39 @@ func followLinks(all []ForeignEntry, table etab) {
 	}
 }
 
-// withTable gives the entries of files the options that are in force, and adds the other lines of the table.
-func withTable(all []ForeignEntry, table etab) []ForeignEntry {
-	first, byZFS := map[[2]string]int{}, map[string]bool{}
-	for i, e := range slices.Backward(all) {
-		first[[2]string{e.Path, e.Client}] = i
-		byZFS[e.Path] = byZFS[e.Path] || e.ByZFS()
+// withTable returns the lines of the table, each with the place where it is written, and then the other written entries.
+func withTable(written []ForeignEntry, table etab) []ForeignEntry {
+	left := map[string][]int{} // by path: the written entries that no line has taken
+	for i, e := range written {
+		left[e.Path] = append(left[e.Path], i)
 	}
+	var all []ForeignEntry
 	for _, line := range table {
-		if i, ok := first[[2]string{line.path, line.client}]; ok {
-			all[i].Options = line.options
-		} else if !byZFS[line.path] { // the table has the full names of its hosts
-			all = append(all, ForeignEntry{Path: line.path, Client: line.client, Options: line.options})
+		if path.IsAbs(line.path) { // after a slip in a file, exportfs takes a client for a path
+			all = append(all, ForeignEntry{Path: path.Clean(line.path), Client: line.client, Options: line.options})
+		}
+	}
+	taken := map[int]bool{}
+	// The table spells a host in its own way, so a host that is left stands for another one of the path.
+	for _, same := range []func(a, b string) bool{strings.EqualFold, areHosts} {
+		for n, e := range all {
+			at := slices.IndexFunc(left[e.Path], func(i int) bool { return !taken[i] && same(written[i].Client, e.Client) })
+			if at >= 0 && e.File == "" {
+				i := left[e.Path][at]
+				taken[i], all[n].File, all[n].Line, all[n].LastLine = true, written[i].File, written[i].Line, written[i].LastLine
+			}
+		}
+	}
+	for i, e := range written {
+		if e.NotInForce = !taken[i]; e.NotInForce {
+			all = append(all, e)
 		}
 	}
 	return all
 }
+
+// areHosts reports whether two clients of exports(5) are single hosts.
+func areHosts(a, b string) bool { return !strings.ContainsAny(a+b, "/*?[@") }
 
 func (k *Kernel) isOwn(line etabLine) bool {
 	return slices.Contains(line.options, k.permitOption(shareOfPath(line.path)))

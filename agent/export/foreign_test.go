@@ -56,7 +56,7 @@ func TestForeignEntriesJoinFilesAndTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	all, unread := ForeignEntries(k.config)
-	if got, want := entryTexts(all), []string{"1 " + real + " a ro", "2 /later b rw", "0 /byhand c rw"}; !slices.Equal(got, want) || len(unread) != 1 {
+	if got, want := entryTexts(all), []string{"1 " + real + " a ro", "0 /byhand c rw", "2 /later b rw"}; !slices.Equal(got, want) || len(unread) != 1 {
 		t.Errorf("got %q, want %q; not read: %q", got, want, unread)
 	}
 	if ForeignStamp(k.config) == stamp || !OnlyForeign(k.config, "/byhand") || OnlyForeign(k.config, aMount) || OnlyForeign(k.config, "/later") {
@@ -98,5 +98,28 @@ func TestPlainLinesHaveNothingOfTarns(t *testing.T) {
 	lines, err := PlainLines(k.config.Table, false)
 	if err != nil || lines[aMount] != aMount+" 10.0.0.1(sync,no_subtree_check,mountpoint,ro,root_squash,anonuid=1000,anongid=-2)" {
 		t.Errorf("%q, %v", lines, err)
+	}
+}
+
+func TestOnlyTheTableSaysWhatIsInForce(t *testing.T) {
+	for name, c := range map[string]struct{ file, table, want string }{
+		"a second entry for anybody": {"/a *(ro) pc (rw)\n", "/a\tpc(ro)\n/a\t*(ro)\n", "1-1 pc ro; 1-1 * ro; 1-1 * rw ignored"},
+		"after a misspelt option":    {"/b *(r)\n/a *(rw)\n", "", "1-1 * r ignored; 2-2 * rw ignored"},
+		"another spelling":           {"/a pve1(rw) PC(ro)\n", "/a\tpc(ro)\n/a\tpve1.example(rw)\n", "1-1 pc ro; 1-1 pve1.example rw"},
+		"only a path":                {"/a\n", "/a\t(ro)\n", "1-1 * ro"},
+		"a client taken for a path":  {"/a one(ro) \\\n# two(ro) \\\n three(ro)\n\n", "/a\tone(ro)\nthree(ro)\t*(ro)\n", "1-3 one ro"},
+	} {
+		table, err := parseEtab([]byte(c.table))
+		var got []string
+		for _, e := range withTable(parseExports("f", c.file), table) {
+			text := fmt.Sprintf("%d-%d %s %s", e.Line, e.LastLine, e.Client, strings.Join(e.Options, ","))
+			if e.NotInForce {
+				text += " ignored"
+			}
+			got = append(got, text)
+		}
+		if strings.Join(got, "; ") != c.want || err != nil {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
 	}
 }

@@ -156,7 +156,12 @@ func (k *Kernel) offerAndPermit(ctx context.Context, export Export, entries []ke
 }
 
 func (k *Kernel) entries(export Export) ([]kernelEntry, error) {
-	return kernelEntries(export, k.config.AnyPort, k.permitOption(export.Mountpoint))
+	permit := k.permitOption(export.Mountpoint)
+	entries, err := kernelEntries(export, k.config.AnyPort, permit, asNetworks)
+	if errors.Is(err, errOverlap) {
+		return kernelEntries(export, k.config.AnyPort, permit, asAddresses)
+	}
+	return entries, err
 }
 
 // displace removes the export of the same share at an earlier mountpoint where nothing is mounted any
@@ -214,8 +219,8 @@ func (k *Kernel) enforce(ctx context.Context, mountpoint string, entries []kerne
 type etabChange struct {
 	gone      []string
 	byOptions map[string][]string
-	// noneStays means that gone has all present entries, and at least one.
-	noneStays bool
+	// replaces means that gone has all present entries, or one for clients that keep access.
+	replaces bool
 }
 
 func changeAt(table etab, mountpoint string, entries []kernelEntry) etabChange {
@@ -223,6 +228,7 @@ func changeAt(table etab, mountpoint string, entries []kernelEntry) etabChange {
 	for client := range have {
 		if !slices.ContainsFunc(entries, func(e kernelEntry) bool { return e.client == client }) {
 			c.gone = append(c.gone, exportArgument(client, mountpoint))
+			c.replaces = c.replaces || slices.ContainsFunc(entries, func(e kernelEntry) bool { return overlap(e.client, client) })
 		}
 	}
 	slices.Sort(c.gone)
@@ -231,17 +237,24 @@ func changeAt(table etab, mountpoint string, entries []kernelEntry) etabChange {
 			c.byOptions[e.options] = append(c.byOptions[e.options], exportArgument(e.client, mountpoint))
 		}
 	}
-	c.noneStays = len(have) > 0 && len(c.gone) == len(have)
+	c.replaces = c.replaces || len(have) > 0 && len(c.gone) == len(have)
 	return c
+}
+
+// overlap reports whether two clients may have an address in common. A name may stand for any.
+func overlap(a, b string) bool {
+	one, _ := ParsePrefix(a)
+	other, _ := ParsePrefix(b)
+	return !one.IsValid() || !other.IsValid() || one.Overlaps(other)
 }
 
 // grantFirstFor is how long a grant may delay a revocation.
 const grantFirstFor = 10 * time.Second
 
-// carryOut revokes before it grants, unless the path would lose its last entry. After nfs-utils 2.9.1 that ends the
-// NFSv4 state of its clients.
+// carryOut revokes before it grants, unless clients that keep access would be refused in between, or the path
+// would lose its last entry. After nfs-utils 2.9.1 that ends the NFSv4 state of its clients.
 func (k *Kernel) carryOut(ctx context.Context, c etabChange) error {
-	if c.noneStays {
+	if c.replaces {
 		briefly, cancel := context.WithTimeout(ctx, grantFirstFor)
 		defer cancel()
 		return errors.Join(k.grant(briefly, c.byOptions), k.revoke(context.WithoutCancel(ctx), c.gone))

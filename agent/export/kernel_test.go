@@ -125,7 +125,7 @@ func TestKernelTellsExportfsWhatChanged(t *testing.T) {
 	}
 	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.1", rw), rule("2", "10.1.0.0/16", ro), rule("3", "2001:db8::/32", rw)), false)
 	have := k.read(t)
-	for _, want := range []string{foreign, aMount + "\t10.0.0.1(fsid=" + shareFSID + ",sync,no_subtree_check," + k.permitOption(aMount) + ",rw,secure,root_squash,no_all_squash,sec=sys)\n",
+	for _, want := range []string{foreign, aMount + "\t10.0.0.1/32(fsid=" + shareFSID + ",sync,no_subtree_check," + k.permitOption(aMount) + ",rw,secure,root_squash,no_all_squash,sec=sys)\n",
 		aMount + "\t10.1.0.0/16(fsid=" + shareFSID + ",sync,no_subtree_check," + k.permitOption(aMount) + ",ro,secure,", aMount + "\t2001:db8::/32("} {
 		if !strings.Contains(have, want) {
 			t.Errorf("etab is\n%swant %q in it", have, want)
@@ -135,12 +135,12 @@ func TestKernelTellsExportfsWhatChanged(t *testing.T) {
 		t.Errorf("somebody else's export of the mountpoint is still there:\n%s", have)
 	}
 	file, err := os.ReadFile(k.file(aMount))
-	if err != nil || !strings.Contains(string(file), aMount+" \\\n\t10.0.0.1(") {
+	if err != nil || !strings.Contains(string(file), aMount+" \\\n\t10.0.0.1/32(") {
 		t.Errorf("file is %q, %v", file, err)
 	}
 	mustApply(t, k, aMount, &tarnv1.Exports{Fsid: shareFSID, Squash: tarnv1.Squash_SQUASH_ALL, Rules: []*tarnv1.ExportRule{rule("1", "10.0.0.1", rw)}}, true)
-	if have = k.read(t); have != aMount+"\t10.0.0.1(fsid="+shareFSID+",sync,no_subtree_check,"+k.permitOption(aMount)+",ro,secure,root_squash,all_squash,sec=sys)\n"+foreign &&
-		have != foreign+aMount+"\t10.0.0.1(fsid="+shareFSID+",sync,no_subtree_check,"+k.permitOption(aMount)+",ro,secure,root_squash,all_squash,sec=sys)\n" {
+	if have = k.read(t); have != aMount+"\t10.0.0.1/32(fsid="+shareFSID+",sync,no_subtree_check,"+k.permitOption(aMount)+",ro,secure,root_squash,all_squash,sec=sys)\n"+foreign &&
+		have != foreign+aMount+"\t10.0.0.1/32(fsid="+shareFSID+",sync,no_subtree_check,"+k.permitOption(aMount)+",ro,secure,root_squash,all_squash,sec=sys)\n" {
 		t.Errorf("etab is\n%s", have)
 	}
 	mustRemove(t, k, aMount)
@@ -182,7 +182,7 @@ func TestKernelFollowsAMountpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.1", rw)), false)
-	if have := k.read(t); strings.Contains(have, before) || !strings.Contains(have, aMount+"\t10.0.0.1(") {
+	if have := k.read(t); strings.Contains(have, before) || !strings.Contains(have, aMount+"\t10.0.0.1/32(") {
 		t.Errorf("etab is\n%s", have)
 	}
 	if all, _ := k.List(t.Context()); len(all) != 1 || all[0].Mountpoint != aMount {
@@ -242,7 +242,7 @@ func TestKernelRefusesWhatItCannotServe(t *testing.T) {
 		t.Errorf("without a server: %v", err)
 	}
 	file, err := os.ReadFile(k.file(aMount))
-	if have := k.read(t); have != "" || err != nil || strings.Contains(string(file), "10.0.0.1(") {
+	if have := k.read(t); have != "" || err != nil || strings.Contains(string(file), "10.0.0.1") {
 		t.Errorf("the server's start brings back what was taken away: %q, %q, %v", have, file, err)
 	}
 }
@@ -258,19 +258,23 @@ func TestCutNetworksMeanTheSame(t *testing.T) {
 			return rule("x", netip.PrefixFrom(addr, bits).Masked().String(), level)
 		}), 0, 12).Draw(t, "rules")
 		clients, _ := clientsOf(rules, false, anyPrefix)
-		cut, err := disjoint(clients)
+		hosts := rapid.SampledFrom([]hostSpelling{asNetworks, asAddresses}).Draw(t, "hosts")
+		cut, err := disjoint(clients, hosts)
 		if err != nil {
 			t.Fatal(err)
 		}
 		chance := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "addresses"), 0))
 		for range 200 {
 			addr := netip.AddrFrom4([4]byte{10, byte(chance.IntN(4)), byte(chance.IntN(2) * 77), byte(chance.IntN(256))})
+			if len(clients) > 0 && chance.IntN(4) == 0 {
+				addr = clients[chance.IntN(len(clients))].Prefix.Addr()
+			}
 			want, ok := matchClient(clients, addr)
 			// As the kernel: a host first, then networks in any order.
 			var found []Client
 			for _, c := range cut {
-				if c.Prefix.Contains(addr) && (c.Prefix.IsSingleIP() || len(found) == 0 || !found[0].Prefix.IsSingleIP()) {
-					if c.Prefix.IsSingleIP() {
+				if c.Prefix.Contains(addr) && (hosts == asNetworks || c.Prefix.IsSingleIP() || len(found) == 0 || !found[0].Prefix.IsSingleIP()) {
+					if c.Prefix.IsSingleIP() && hosts == asAddresses {
 						found = nil
 					}
 					found = append(found, c)
@@ -290,7 +294,7 @@ func TestCutNetworksMeanTheSame(t *testing.T) {
 
 func TestHolesInIPv6(t *testing.T) {
 	clients, _ := clientsOf([]*tarnv1.ExportRule{rule("1", "::/0", rw), rule("2", "2001:db8::/32", ro)}, false, anyPrefix)
-	cut, err := disjoint(clients)
+	cut, err := disjoint(clients, asNetworks)
 	if err != nil || len(cut) != 1+1+31 {
 		t.Errorf("cut into %d, %v", len(cut), err)
 	}
@@ -319,6 +323,33 @@ func TestEtabPathsAreUnescaped(t *testing.T) {
 	for _, bad := range []string{"/a 10.0.0.1(ro)", "/a\t10.0.0.1", "/a\t10.0.0.1(ro"} {
 		if _, err := parseEtab([]byte(bad)); err == nil {
 			t.Errorf("%q was read", bad)
+		}
+	}
+}
+
+// exportfs would merge a plain address with a name that another export has for it.
+func TestHostsAreWrittenAsNetworksWhileTheyFit(t *testing.T) {
+	k, rules := &Kernel{}, []*tarnv1.ExportRule{rule("all", "::/0", ro)}
+	for count, want := range []string{1: "2001:db8:0:1::1/128", 99: "2001:db8:0:1::1"} {
+		if count > 0 {
+			rules = append(rules, rule("one", fmt.Sprintf("2001:db8:0:%d::1", count), rw))
+		}
+		if want == "" {
+			continue
+		}
+		clients, _ := clientsOf(rules, false, anyPrefix)
+		if entries, err := k.entries(Export{Clients: clients}); err != nil || entries[0].client != want {
+			t.Errorf("with %d hosts: %v", count, err)
+		}
+	}
+}
+
+func TestClientsThatKeepAccessAreNeverRefused(t *testing.T) {
+	stays := etabLine{path: "/a", client: "192.0.2.0/24"}
+	for former, want := range map[string]bool{"10.0.0.1": true, "10.0.0.0/8": true, "pve1": true, "10.0.0.2/32": false} {
+		change := changeAt(etab{stays, {path: "/a", client: former}}, "/a", []kernelEntry{{client: stays.client}, {client: "10.0.0.1/32"}})
+		if change.replaces != want {
+			t.Errorf("in place of %s: %+v", former, change)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -16,8 +17,7 @@ import (
 
 // kernelEntry is one client of one mountpoint, in the syntax of exports(5).
 type kernelEntry struct {
-	// client is a plain address or a prefix. The kernel prefers a single host to any network,
-	// regardless of their order.
+	// client is a plain address or a prefix.
 	client  string
 	options string
 	// The active options must include all of want and none of deny.
@@ -44,17 +44,31 @@ const maxKernelEntries = 4096
 
 var errOverlap = errors.New("access rules overlap in too many ways for the kernel's server: make them fewer or wider")
 
+// hostSpelling is a way to write the single hosts of an export.
+type hostSpelling int
+
+const (
+	// asNetworks writes /32 and /128. exportfs keeps those as they are.
+	asNetworks hostSpelling = iota
+	// asAddresses needs fewer entries, since the kernel prefers a host to any network. But exportfs has one record for
+	// each host across all paths, with the name and all addresses that it has read first.
+	asAddresses
+)
+
 // kernelEntries returns the client entries of an export. exportfs does not preserve their order, so
 // overlapping networks with different access levels are split into disjoint ones. permit is the option that names
 // the export's permit.
-func kernelEntries(export Export, anyPort bool, permit string) ([]kernelEntry, error) {
-	clients, err := disjoint(export.Clients)
+func kernelEntries(export Export, anyPort bool, permit string, hosts hostSpelling) ([]kernelEntry, error) {
+	clients, err := disjoint(export.Clients, hosts)
 	if err != nil {
 		return nil, err
 	}
 	entries := make([]kernelEntry, 0, len(clients))
 	for _, c := range clients {
-		e := kernelEntry{client: clientName(c.Prefix)}
+		e := kernelEntry{client: c.Prefix.String()}
+		if hosts == asAddresses {
+			e.client = clientName(c.Prefix)
+		}
 		e.want = []string{"fsid=" + export.FSID, "sync", "no_subtree_check", permit}
 		choose := func(yes bool, one, other string) {
 			if !yes {
@@ -87,12 +101,14 @@ func clientName(p netip.Prefix) string {
 
 // disjoint subtracts from each network the more specific networks that have another access level.
 // clients must be sorted most specific first, and the result keeps that order.
-func disjoint(clients []Client) ([]Client, error) {
+func disjoint(clients []Client, hosts hostSpelling) ([]Client, error) {
 	var out []Client
+	listed := map[Client]bool{}
 	for i, c := range clients {
 		parts := halves(c.Prefix)
 		for _, inner := range clients[:i] {
-			if inner.ReadOnly == c.ReadOnly || inner.Prefix.IsSingleIP() || !c.Prefix.Overlaps(inner.Prefix) {
+			preferred := hosts == asAddresses && inner.Prefix.IsSingleIP()
+			if inner.ReadOnly == c.ReadOnly || preferred || !c.Prefix.Overlaps(inner.Prefix) {
 				continue
 			}
 			var rest []netip.Prefix
@@ -104,7 +120,9 @@ func disjoint(clients []Client) ([]Client, error) {
 			}
 		}
 		for _, p := range parts {
-			out = append(out, Client{Prefix: p, ReadOnly: c.ReadOnly})
+			if part := (Client{Prefix: p, ReadOnly: c.ReadOnly}); !listed[part] {
+				listed[part], out = true, append(out, part)
+			}
 		}
 		if len(out) > maxKernelEntries {
 			return nil, errOverlap
@@ -230,6 +248,7 @@ func parseEtab(data []byte) (etab, error) {
 		if !ok || !open || !closed {
 			return nil, fmt.Errorf("%w: %q", errEtab, line)
 		}
+		client = cmp.Or(client, "*") // from a line that has only a path
 		all = append(all, etabLine{path: mounts.Unescape(path), client: mounts.Unescape(client), options: strings.Split(options, ",")})
 	}
 	return all, nil

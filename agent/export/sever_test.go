@@ -133,7 +133,7 @@ func TestSeverFromTheKernel(t *testing.T) {
 		t.Errorf("the agent's table changed: %v", all)
 	}
 	mustApply(t, k, aMount, exportsOf(shareFSID, rule("1", "10.0.0.1", rw)), false)
-	if have := k.read(t); !strings.Contains(have, "10.0.0.1(") || !k.permitted(aMount) {
+	if have := k.read(t); !strings.Contains(have, "10.0.0.1/32(") || !k.permitted(aMount) {
 		t.Errorf("applied again, etab is %q", have)
 	}
 }
@@ -194,7 +194,7 @@ func TestSuccessorOfAnotherKind(t *testing.T) {
 	if err := Succeed(t.Context(), k.dir, k); err != nil {
 		t.Fatal(err)
 	}
-	if have := k.read(t); !strings.Contains(have, "10.0.0.1(") {
+	if have := k.read(t); !strings.Contains(have, "10.0.0.1/32(") {
 		t.Errorf("the same server again took its exports away: %q", have)
 	}
 	d := open(t, filepath.Join(k.dir, "exports.json"))

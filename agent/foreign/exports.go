@@ -15,10 +15,14 @@ const maxOthers = 10
 // describe returns an entry without the datasets that it reaches.
 func (m pathMap) describe(e export.ForeignEntry) *tarnv1.ForeignExport {
 	out := &tarnv1.ForeignExport{Origin: tarnv1.ExportOrigin_EXPORT_ORIGIN_TABLE, Path: e.Path, Grant: grantOf(e.Client, e.Options)}
+	out.NotInForce, out.EndingOptions = e.NotInForce, endingOptions(e.Options)
 	if e.ByZFS() {
 		out.Origin, out.Holder = tarnv1.ExportOrigin_EXPORT_ORIGIN_SHARENFS, m.resolve(e.Path).dataset
 	} else if e.File != "" {
 		out.Origin, out.File, out.Line = tarnv1.ExportOrigin_EXPORT_ORIGIN_FILE, e.File, int32(e.Line)
+		if e.LastLine > e.Line {
+			out.LastLine = int32(e.LastLine)
+		}
 	}
 	return out
 }

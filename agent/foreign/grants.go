@@ -53,6 +53,26 @@ func grantOf(client string, options []string) *tarnv1.ClientGrant {
 	return g
 }
 
+// settledOptions are the options that tarn's exports have, too, or whose effect the comparison of access shows.
+var settledOptions = strings.Fields(`ro rw sync wdelay hide nohide crossmnt nocrossmnt secure insecure
+	root_squash no_root_squash all_squash no_all_squash anonuid anongid squash_uids squash_gids sec xprtsec refer
+	no_subtree_check secure_locks auth_nlm acl no_pnfs fsid mountpoint mp`)
+
+// maxEndingOptions limits ForeignExport.ending_options.
+const maxEndingOptions = 16
+
+// endingOptions returns the other options.
+func endingOptions(options []string) (all []string) {
+	for _, option := range options {
+		name, _, _ := strings.Cut(option, "=")
+		isName := strings.Trim(name, "0123456789-") != "" // the ids of squash_uids have commas, too
+		if isName && !slices.Contains(settledOptions, name) && !slices.Contains(all, option) {
+			all = append(all, option)
+		}
+	}
+	return all[:min(len(all), maxEndingOptions)]
+}
+
 // idOf reads an id, which exportfs also takes and prints as a negative number.
 func idOf(text string) uint32 {
 	id, err := strconv.ParseInt(text, 10, 64)

@@ -39,6 +39,33 @@ func (m pathMap) byProperties(datasets []Dataset) (all []*tarnv1.ForeignExport) 
 	return slices.DeleteFunc(all, func(e *tarnv1.ForeignExport) bool { return len(e.GetDatasets())+len(e.GetCrossed()) == 0 })
 }
 
+// withoutIgnored takes the datasets out of the exports of properties for which ZFS has written an entry in vain, and
+// gives them an export that is not in force.
+func (m pathMap) withoutIgnored(exports []*tarnv1.ForeignExport, entries []export.ForeignEntry) (all []*tarnv1.ForeignExport) {
+	ignored := map[[2]string]bool{}
+	for _, e := range slices.Backward(entries) { // one in force precedes its repetitions
+		if e.ByZFS() {
+			ignored[[2]string{e.Path, e.Client}] = e.NotInForce
+		}
+	}
+	for _, e := range exports {
+		isIgnored := func(name string) bool {
+			return ignored[[2]string{m.datasets[name].Mountpoint, e.GetGrant().GetClient()}]
+		}
+		if !slices.ContainsFunc(e.GetDatasets(), isIgnored) {
+			all = append(all, e)
+			continue
+		}
+		idle := proto.CloneOf(e)
+		idle.NotInForce, idle.Datasets = true, slices.DeleteFunc(idle.Datasets, func(name string) bool { return !isIgnored(name) })
+		if e.Datasets = slices.DeleteFunc(e.Datasets, isIgnored); len(e.GetDatasets()) > 0 {
+			all = append(all, e)
+		}
+		all = append(all, idle)
+	}
+	return all
+}
+
 // holderOf returns the dataset from which d inherits a property, or the topmost known one.
 func (m pathMap) holderOf(d Dataset, property string) string {
 	for d.Properties[property].Source == zfs.SourceInherited {
@@ -68,7 +95,7 @@ func (m pathMap) byProperty(holder Dataset, property string, heirs []Dataset) (a
 	}
 	for _, entry := range parseShareNFS(heirs[0].Properties[property].Value) {
 		e := proto.CloneOf(common)
-		e.Grant = grantOf(entry.Client, entry.Options)
+		e.Grant, e.EndingOptions = grantOf(entry.Client, entry.Options), endingOptions(entry.Options)
 		if all = append(all, e); crossesMounts(entry.Options) && e.GetPath() != "" {
 			all = append(all, m.cross(e)...)
 		}

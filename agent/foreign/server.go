@@ -56,7 +56,7 @@ func (s Server) To(datasets []Dataset, away []*tarnv1.BindMount) *tarnv1.Ways {
 			out.Nfs4Root = m.describe(e)
 		}
 	}
-	out.Exports = append(out.Exports, m.byProperties(datasets)...)
+	out.Exports = append(out.Exports, m.withoutIgnored(m.byProperties(datasets), s.Exports)...)
 	return out
 }
 
@@ -101,7 +101,7 @@ func (m pathMap) wanted(dataset string) bool {
 // resolve returns the directory to which a clean, absolute path leads.
 func (m pathMap) resolve(dir string) spot {
 	for at := dir; ; at = path.Dir(at) {
-		if s, mounted := m.spots[at]; mounted || at == "/" {
+		if s, mounted := m.spots[at]; mounted || at == path.Dir(at) {
 			return spot{s.dataset, path.Join("/", s.inside, strings.TrimPrefix(dir, at)), s.readOnly}
 		}
 	}

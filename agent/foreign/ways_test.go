@@ -173,3 +173,30 @@ func TestReportStaysWithinTheLimitsOfTheControlPlane(t *testing.T) {
 		t.Errorf("%d replicas, the first with %v", len(list), b)
 	}
 }
+
+func TestRelativePathLeadsNowhere(t *testing.T) {
+	s := Server{Mounts: mounts.Parse(mountinfo), Exports: []export.ForeignEntry{{Path: "192.0.2.9(ro)", Client: "*"}}}
+	if got := exportTexts(s.To(tree(), nil)); got != "" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestOptionsThatEndAreNamed(t *testing.T) {
+	const inTable = "rw,async,wdelay,hide,nocrossmnt,secure,root_squash,no_all_squash,no_subtree_check,insecure_locks,no_acl," +
+		"security_label,no_pnfs,fsid=7,squash_uids=1-5,9,anonuid=65534,anongid=65534,sec=sys,rw,secure"
+	if got := strings.Join(endingOptions(strings.Split(inTable, ",")), ","); got != "async,insecure_locks,no_acl,security_label" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestIgnoredEntryOfZFSGivesNoAccess(t *testing.T) {
+	datasets := tree()
+	datasets[0].Properties = zfs.Properties{zfs.PropShareNFS: {Value: "rw", Source: zfs.SourceLocal}}
+	for _, ignored := range []bool{true, false} {
+		entry := export.ForeignEntry{Path: "/tank/srv", Client: "*", File: "/etc/exports.d/zfs.exports", NotInForce: ignored}
+		got := Server{Mounts: mounts.Parse(mountinfo), Exports: []export.ForeignEntry{entry}}.To(datasets, nil).GetExports()
+		if len(got) != 1 || got[0].GetNotInForce() != ignored {
+			t.Errorf("ignored: %t, got %v", ignored, got)
+		}
+	}
+}

@@ -62,6 +62,28 @@ func TestTodaysAccessFollowsTheServersPrecedence(t *testing.T) {
 	}
 }
 
+func TestAdviceGivesNoAccessThatNobodyHas(t *testing.T) {
+	anybody := func(readOnly bool) *tarnv1.ForeignExport {
+		e := line(top, "*", readOnly, "root")
+		e.Prefixes = []string{"0.0.0.0/0"}
+		return e
+	}
+	ignored := line(top, "10.0.0.1", false, "root")
+	ignored.NotInForce = true
+	for name, exports := range map[string][]*tarnv1.ForeignExport{
+		"not in force":            {anybody(true), ignored},
+		"anybody twice":           {anybody(true), anybody(false)},
+		"a network after another": {line(top, "10.0.0.0/8", true, "root"), line(top, "10.0.0.1/32", false, "root")},
+		"a network before a host": {line(top, "10.0.0.1/32", false, "root"), line(top, "10.0.0.1", true, "root")},
+		"anybody before all":      {anybody(false), line(top, "0.0.0.0/0", true, "root")},
+	} {
+		keep := compare(&tarnv1.Ways{KernelServer: true, Members: []string{top}, Exports: exports}, nil).GetKeep()
+		if len(keep) != 1 || len(keep[0].GetAllow()) > 0 || len(keep[0].GetAllowRo()) != 1 {
+			t.Errorf("%s: it advises %v", name, keep)
+		}
+	}
+}
+
 func TestChildsExportHoldsForEveryClientThatItMatches(t *testing.T) {
 	crossing, everyone := line(top, "10.0.0.0/8", false, "root"), line(top+"/docs", "*", true, "root")
 	crossing.Crossed, everyone.Prefixes = []string{top + "/docs"}, []string{"0.0.0.0/0", "::/0"}

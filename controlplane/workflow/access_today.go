@@ -18,10 +18,11 @@ import (
 // today has the exports through which clients reach each dataset.
 type today map[string][]*tarnv1.ForeignExport
 
-// todayOf sorts exports by dataset. For each client, an export of the dataset itself goes before one with crossmnt above
-// it, and a nearer one of those before one further up.
+// todayOf sorts the exports in force by dataset. For each client, an export of the dataset itself goes before one with
+// crossmnt above it, and a nearer one of those before one further up.
 func todayOf(exports []*tarnv1.ForeignExport) today {
 	t := today{}
+	exports = slices.DeleteFunc(slices.Clone(exports), (*tarnv1.ForeignExport).GetNotInForce)
 	for _, e := range exports {
 		for _, name := range e.GetDatasets() {
 			t[name] = append(t[name], e)
@@ -69,28 +70,44 @@ func (t today) grants(dataset string) (all []*tarnv1.ClientGrant) {
 }
 
 // rules returns the access to a dataset as tarn's rules would give it, in which the longest prefix wins. In one export
-// the first network that matches wins (exports(5)). A client with several ways has the wider access.
+// the first entry of the best rank that matches wins. A client with several ways has the wider access.
 func (t today) rules(dataset string) map[netip.Prefix]*tarnv1.ClientGrant {
 	all, earlier := map[netip.Prefix]*tarnv1.ClientGrant{}, map[string][]netip.Prefix{} // the latter by path
-	for _, e := range t[dataset] {
+	byRank := func(a, b *tarnv1.ForeignExport) int { return cmp.Compare(rankOf(a), rankOf(b)) }
+	for _, e := range slices.SortedStableFunc(slices.Values(t[dataset]), byRank) {
 		for _, text := range e.GetPrefixes() {
 			p := prefixOf(text)
-			covers := func(outer netip.Prefix) bool {
-				return outer.Bits() <= p.Bits() && outer.Overlaps(p) && outer.IsSingleIP() == p.IsSingleIP()
-			}
+			covers := func(outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Overlaps(p) }
 			first := func(near *tarnv1.ForeignExport) bool { return intercepts(near, e, p) }
 			if slices.ContainsFunc(earlier[e.GetPath()], covers) || slices.ContainsFunc(t[dataset], first) {
 				continue
 			}
-			if e.GetGrant().GetClient() != "*" {
-				earlier[e.GetPath()] = append(earlier[e.GetPath()], p)
-			}
+			earlier[e.GetPath()] = append(earlier[e.GetPath()], p)
 			if had := all[p]; had == nil || had.GetReadOnly() && !e.GetGrant().GetReadOnly() {
 				all[p] = e.GetGrant()
 			}
 		}
 	}
 	return all
+}
+
+// rank is the precedence of a kind of client in exports(5).
+type rank int
+
+const (
+	rankHost    rank = iota
+	rankNetwork      // also with /32
+	rankAnybody
+)
+
+func rankOf(e *tarnv1.ForeignExport) rank {
+	switch client := e.GetGrant().GetClient(); {
+	case client == "*":
+		return rankAnybody
+	case strings.Contains(client, "/"):
+		return rankNetwork
+	}
+	return rankHost
 }
 
 // mapping is the treatment of the clients' users, as values of extra specs.

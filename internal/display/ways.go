@@ -12,6 +12,9 @@ import (
 func ExportOrigin(e *tarnv1.ForeignExport) string {
 	switch e.GetOrigin() {
 	case tarnv1.ExportOrigin_EXPORT_ORIGIN_FILE:
+		if e.GetLastLine() > e.GetLine() {
+			return fmt.Sprintf("lines %d to %d of %s", e.GetLine(), e.GetLastLine(), e.GetFile())
+		}
 		return fmt.Sprintf("line %d of %s", e.GetLine(), e.GetFile())
 	case tarnv1.ExportOrigin_EXPORT_ORIGIN_SHARENFS:
 		return "sharenfs of " + e.GetHolder()
@@ -27,7 +30,10 @@ func Export(e *tarnv1.ForeignExport) string {
 	if e.GetReach() == tarnv1.ExportReach_EXPORT_REACH_CROSSMNT {
 		text += " with crossmnt"
 	}
-	return text + " by " + ExportOrigin(e)
+	if text += " by " + ExportOrigin(e); e.GetNotInForce() {
+		text += " (not in force)"
+	}
+	return text
 }
 
 // ExportRemedy returns the step that keeps a foreign export from reaching tarn's datasets. A change of a file takes

@@ -82,9 +82,26 @@ func (c *replicateCmd) printAccess(w io.Writer, plan *tarnv1.ReplicatePlan) {
 		}
 		return fmt.Sprintf("with %s, access also ends to %s; export those by themselves", display.ExportOrigin(e), strings.Join(e.GetOthers(), ", "))
 	}, func(text string) { planLine(w, "%s", text) })
+	printIgnoredAndEnding(w, ending)
 	if len(ending) > 0 {
 		planLine(w, "NFS clients have to mount again, by each dataset's own mountpoint; their open files become stale")
 	}
+}
+
+// printIgnoredAndEnding names the parts of exports that no rule of tarn takes over.
+func printIgnoredAndEnding(w io.Writer, exports []*tarnv1.ForeignExport) {
+	eachOnce(exports, func(e *tarnv1.ForeignExport) string {
+		options := strings.Join(e.GetEndingOptions(), ", ")
+		switch {
+		case e.GetNotInForce():
+			return fmt.Sprintf("not in force, and so left out: %s in %s", display.Grant(e.GetGrant()), display.ExportOrigin(e))
+		case options == "":
+			return ""
+		case slices.Contains(e.GetEndingOptions(), "async"):
+			options += "; each write then waits for the disk, which can be far slower"
+		}
+		return fmt.Sprintf("these options of %s end: %s", display.ExportOrigin(e), options)
+	}, func(text string) { planLine(w, "%s", text) })
 }
 
 func grantsText(grants []*tarnv1.ClientGrant) string {

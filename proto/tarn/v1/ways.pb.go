@@ -291,7 +291,13 @@ type ForeignExport struct {
 	Others []string     `protobuf:"bytes,8,rep,name=others,proto3" json:"others,omitempty"`
 	Grant  *ClientGrant `protobuf:"bytes,9,opt,name=grant,proto3" json:"grant,omitempty"`
 	// The addresses and prefixes that stand for grant.client. It is set only for an adoption.
-	Prefixes      []string `protobuf:"bytes,10,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	Prefixes []string `protobuf:"bytes,10,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	// The last line of an entry that has several.
+	LastLine int32 `protobuf:"varint,12,opt,name=last_line,json=lastLine,proto3" json:"last_line,omitempty"`
+	// It is written, but the NFS server's table lacks it. It gives no access now, and may after the next reload.
+	NotInForce bool `protobuf:"varint,13,opt,name=not_in_force,json=notInForce,proto3" json:"not_in_force,omitempty"`
+	// Its options that tarn's exports lack, and that do not bear on who has access, such as async.
+	EndingOptions []string `protobuf:"bytes,14,rep,name=ending_options,json=endingOptions,proto3" json:"ending_options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -399,6 +405,27 @@ func (x *ForeignExport) GetGrant() *ClientGrant {
 func (x *ForeignExport) GetPrefixes() []string {
 	if x != nil {
 		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *ForeignExport) GetLastLine() int32 {
+	if x != nil {
+		return x.LastLine
+	}
+	return 0
+}
+
+func (x *ForeignExport) GetNotInForce() bool {
+	if x != nil {
+		return x.NotInForce
+	}
+	return false
+}
+
+func (x *ForeignExport) GetEndingOptions() []string {
+	if x != nil {
+		return x.EndingOptions
 	}
 	return nil
 }
@@ -1011,7 +1038,7 @@ const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\rkernel_server\x18\b \x01(\bR\fkernelServer\x12\x19\n" +
 	"\bany_port\x18\t \x01(\bR\aanyPort\x123\n" +
 	"\tnfs4_root\x18\n" +
-	" \x01(\v2\x16.tarn.v1.ForeignExportR\bnfs4Root\"\xd4\x02\n" +
+	" \x01(\v2\x16.tarn.v1.ForeignExportR\bnfs4Root\"\xba\x03\n" +
 	"\rForeignExport\x12-\n" +
 	"\x06origin\x18\x01 \x01(\x0e2\x15.tarn.v1.ExportOriginR\x06origin\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x12\n" +
@@ -1024,7 +1051,11 @@ const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\x06others\x18\b \x03(\tR\x06others\x12*\n" +
 	"\x05grant\x18\t \x01(\v2\x14.tarn.v1.ClientGrantR\x05grant\x12\x1a\n" +
 	"\bprefixes\x18\n" +
-	" \x03(\tR\bprefixes\"\xcb\x01\n" +
+	" \x03(\tR\bprefixes\x12\x1b\n" +
+	"\tlast_line\x18\f \x01(\x05R\blastLine\x12 \n" +
+	"\fnot_in_force\x18\r \x01(\bR\n" +
+	"notInForce\x12%\n" +
+	"\x0eending_options\x18\x0e \x03(\tR\rendingOptions\"\xcb\x01\n" +
 	"\vClientGrant\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x16\n" +
