@@ -139,7 +139,7 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 	c.Exports = leasedExports{f.exports, f.slots, &f.order, f.replicas, f.lease.End, f.clients, c.ShareID, c.ReplicaID}
 	if f.cfg.Export.Server == conf.ExportGanesha {
 		c.Cover = func(ctx context.Context, mountpoint string) error {
-			f.order.forget(as.GetReplicaId())
+			f.order.noteExported(as.GetReplicaId()) // a cover, too, has to outlast the exports around it
 			_, _, err := f.exports.Apply(ctx, mountpoint, &tarnv1.Exports{Cover: true}, true)
 			return err
 		}

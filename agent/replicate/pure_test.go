@@ -257,3 +257,14 @@ func unchangedOwner(change func(*state)) *state {
 		change(s)
 	})
 }
+
+func TestExportOfADatasetThatStaysMountedIsCovered(t *testing.T) {
+	for role, want := range map[tarnv1.Role]exportEnd{
+		tarnv1.Role_ROLE_RELEASING: covered, tarnv1.Role_ROLE_DELETING: removed, tarnv1.Role_ROLE_FENCED: suspended,
+	} {
+		s := stateFor(role, 3, inventory.Marks{Role: inventory.RolePrimary}, func(s *state) { s.l.place = "p/data" })
+		if got := s.exportEnd(); got != want {
+			t.Errorf("%v: got %d, want %d", role, got, want)
+		}
+	}
+}
