@@ -123,6 +123,42 @@ func TestKernelNFSInANamespace(t *testing.T) {
 	r.must(exec.Command("sh", "-ec", "rpcinfo -p | cmp - /run/registered; ! grep "+r.dir+" /proc/mounts").Run())
 }
 
+func TestKernelNFSLeadsToAMember(t *testing.T) {
+	if os.Getenv("TARN_VM") == "" {
+		t.Skip("needs the kernel's NFS: make suite-kernel-exports")
+	}
+	r := &nfsdRig{t: t, dir: "/run/nfsd-member"}
+	r.must(exec.Command("sh", "-ec", "mkdir "+r.dir+"; pidof rpc.mountd || nfs-up").Run())
+	r.run()
+	r.sh("mkdir a m; mount -t tmpfs -o mode=700 a a; mkdir -p a/d/home a/other; touch a/secret; mount -t tmpfs home a/d/home")
+	_, _, err := r.Apply(t.Context(), r.dir+"/a/d/home", &tarnv1.Exports{
+		Path: "/a/d/home", Member: true, Fsid: shareFSID, Rules: []*tarnv1.ExportRule{rule("1", "127.0.0.1", rw)},
+	}, false)
+	r.must(err)
+	r.allow("a", "192.0.2.0/24", tarnv1.Squash_SQUASH_ROOT, false)
+	r.sh("mount -t nfs 127.0.0.1:/a/d/home m; grep '/m .*vers=4' /proc/mounts; timeout 120 flock -n m/lock true; umount m")
+	r.sh(`mount -t nfs 127.0.0.1:/a m; [ "$(ls m)" = d ]; cat m/secret 2>&1 | grep 'No such'; umount m`)
+	r.sh("mount -t nfs -o vers=3,nolock 127.0.0.1:/a m 2>&1 | grep denied")
+	r.sh("mount -t nfs -o vers=3 127.0.0.1:/a/d/home m; timeout -s KILL 60 flock -n m/lock true 2>&1 | grep 'No locks'; umount m")
+	r.must(errors.Join(r.Remove(t.Context(), r.dir+"/a/d/home"), r.Remove(t.Context(), r.dir+"/a")))
+	r.stop()
+	r.must(errors.Join(Retire(t.Context(), r.dir), r.config.Namespace.Destroy()))
+}
+
+func TestPassagesLeadThroughClosedDatasetsOnly(t *testing.T) {
+	top, hr, ann := Export{Name: "/t"}, Export{Name: "/t/d/hr"}, Export{Name: "/t/d/hr/e/ann"}
+	for want, reached := range map[string][]Export{
+		"/t /t/d /t/d/hr /t/d/hr/e": {ann},
+		"/t/d/hr /t/d/hr/e":         {top, ann},
+		"/t /t/d":                   {hr, ann},
+		"":                          {top, hr},
+	} {
+		if got := strings.Join(passages([]Export{top, hr, ann}, reached), " "); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 // The kernel replaces its pipe at each start, and once more for a grace period. Without a reader
 // there, each client waits for half a minute and reclaims nothing.
 func TestKernelNFSPipeKeepsItsReader(t *testing.T) {

@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -40,8 +42,8 @@ const (
 	optionV4Root     = 0x10000
 )
 
-// fsidUUID is the type of an fsid that is 16 bytes of UUID.
-const fsidUUID = 6
+// Types of fsids: 16 bytes of UUID; and for a directory that is not the root of its file system, its inode before them.
+const fsidUUID, fsidInodeUUID = 6, 7
 
 // Lifetimes of cache entries. grantLife is long, so that clients are still served while no process
 // answers upcalls. Every change of the rules flushes the caches.
@@ -186,7 +188,48 @@ func (n *Nfsd) pathOf(client, fsid string) string {
 			return n.snapshotOf(e, id)
 		}
 	}
+	kind, id, _ := strings.Cut(fsid, " ")
+	if kind != strconv.Itoa(fsidUUID) && kind != strconv.Itoa(fsidInodeUUID) {
+		return ""
+	}
+	for _, name := range passages(n.table.list(), n.reachedBy(client)) {
+		if strings.HasSuffix(id, passageFSID(name)) {
+			return escapeSpaces(n.where.root() + name)
+		}
+	}
 	return ""
+}
+
+// passages returns the names of the directories that an NFSv4 client has to cross on its way to the reached exports, and
+// that lie in none of those. It sees nothing else in them.
+func passages(all, reached []Export) (names []string) {
+	open := map[string]bool{}
+	for _, e := range all {
+		open[e.Name] = false
+	}
+	for _, e := range reached {
+		open[e.Name] = true
+	}
+	for _, e := range reached {
+		var crossed []string // since the last export
+		for dir := path.Dir(e.Name); len(dir) > 1; dir = path.Dir(dir) {
+			admits, exported := open[dir]
+			if admits {
+				break
+			}
+			if crossed = append(crossed, dir); exported {
+				names, crossed = append(names, crossed...), nil
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// passageFSID returns the fsid of a passage in hex. It is the same on every host.
+func passageFSID(name string) string {
+	sum := sha256.Sum256([]byte(name))
+	return hex.EncodeToString(sum[:16])
 }
 
 // snapshotFSID returns the fsid of a share's snapshot in hex. Its first half identifies the share and
@@ -215,21 +258,21 @@ func (n *Nfsd) snapshotOf(e Export, fsid string) string {
 	return ""
 }
 
-func (n *Nfsd) optionsOf(client, path string) string {
+func (n *Nfsd) optionsOf(client, dir string) string {
 	const format = "%d %d %d 0 secinfo 1 1 %[1]d" // anonymous UID and GID, as signed numbers; AUTH_SYS only
 	options := optionNoSubtree
 	if n.config.AnyPort {
 		options |= optionAnyPort
 	}
-	if path == n.where.root() {
+	if dir == n.where.root() {
 		return fmt.Sprintf(format, options|optionReadOnly|optionSquashRoot|optionFSID|optionV4Root, extraspec.Nobody, extraspec.Nobody)
 	}
 	for _, e := range n.reachedBy(client) {
 		fsid, share := fsidHex(e), n.where.root()+e.Name
-		name, below := strings.CutPrefix(mounts.Unescape(path), share+snapshotDir)
+		name, below := strings.CutPrefix(mounts.Unescape(dir), share+snapshotDir)
 		if below && !strings.Contains(name, "/") && hasSnapshotDir(e.Mountpoint) {
 			fsid, options = snapshotFSID(e, name), options|optionReadOnly|optionNoHide
-		} else if mounts.Unescape(path) != share {
+		} else if mounts.Unescape(dir) != share {
 			continue
 		} else if e.Member {
 			options |= optionNoHide
@@ -239,6 +282,11 @@ func (n *Nfsd) optionsOf(client, path string) string {
 			options |= optionReadOnly
 		}
 		return fmt.Sprintf(format, options, int32(e.anonymous().UID), int32(e.anonymous().GID)) + ` uuid \x` + fsid
+	}
+	name, inside := strings.CutPrefix(mounts.Unescape(dir), n.where.root())
+	if inside && slices.Contains(passages(n.table.list(), n.reachedBy(client)), name) {
+		// Root is not squashed, so that it can mount below a private directory.
+		return fmt.Sprintf(format, options|optionReadOnly|optionV4Root, extraspec.Nobody, extraspec.Nobody) + ` uuid \x` + passageFSID(name)
 	}
 	return ""
 }

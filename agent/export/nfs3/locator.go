@@ -20,12 +20,13 @@ const (
 
 const (
 	programMapper = 100000
+	programLocks  = 100021
 	protocolTCP   = 6
 )
 
 // Locator provides the services that NFSv3 clients contact before an NFS server on the standard port:
 // a port mapper (RFC 1833) over TCP with fixed answers and, if that server lacks it, the MOUNT
-// protocol.
+// protocol. It also refuses their locks.
 type Locator struct {
 	// Handle returns the file handle of a directory, or nil if the client may not mount it. Leave the
 	// field nil if the NFS server implements MOUNT itself.
@@ -50,10 +51,30 @@ func (l Locator) programs(s *session) map[uint32]rpcserver.Service {
 			return s.program(min(max(vers, 2), 4), table)(ctx, vers, proc, in, out)
 		},
 	}
+	all[programLocks] = s.program(4, []procedure{
+		{"NULL", 0, nothing}, {"TEST", 0, answerLock(noLocks)}, {"LOCK", 0, answerLock(noLocks)},
+		{"CANCEL", 0, answerLock(lockGranted)}, {"UNLOCK", 0, answerLock(lockGranted)},
+	})
 	if l.Handle != nil {
 		all[programMount] = s.program(3, mountTable(l.mount, listPaths(func(c *call) []string { return l.Paths(c.peer) })))
 	}
 	return all
+}
+
+// Results of the lock manager's protocol (RFC 1813, appendix II).
+const lockGranted, noLocks = 0, 2
+
+// answerLock gives every call the same result. Without a lock manager, a program that asks for a lock would wait for ever.
+func answerLock(result uint32) func(*call) func() error {
+	return func(c *call) func() error {
+		cookie := c.in.bytes(1024)
+		return func() error {
+			c.out.b = c.out.b[:0]
+			c.out.bytes(cookie)
+			c.out.u32(result)
+			return nil
+		}
+	}
 }
 
 // mapping reads the argument of the port mapper's procedures.
@@ -101,7 +122,7 @@ func (l Locator) find(version uint32) func(*call) func() error {
 
 func (l Locator) port(program uint32, tcp bool) uint32 {
 	switch {
-	case tcp && program == programMount && l.Handle != nil:
+	case tcp && program == programLocks, tcp && program == programMount && l.Handle != nil:
 		return PortMapper
 	case tcp && (program == programMount || program == programNFS):
 		return PortNFS
