@@ -89,6 +89,7 @@ func deaths(s *site, s1, s2 *server) {
 	s1.on()
 	s1.until("journalctl -u tarn-controlplane | grep 'tarn takeover --s2-is-off'")
 	s1.takesNoWrites(home)
+	s1.until("test -d /tank/home && ! ls /tank/home") // a mirroring job must not find it empty
 	s1.refuses("tarn takeover --s3-is-off", "--s2-is-off")
 	s1.types("tarn takeover --s2-is-off")
 	s1.takesWrites(home)
