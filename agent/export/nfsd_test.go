@@ -159,6 +159,23 @@ func TestPassagesLeadThroughClosedDatasetsOnly(t *testing.T) {
 	}
 }
 
+func TestOnlyClientsOfAMemberGetAPassage(t *testing.T) {
+	dir := t.TempDir()
+	n, err := NewNfsd(NfsdConfig{Table: dir + "/table", Dir: dir})
+	clients, _ := clientsOf([]*tarnv1.ExportRule{rule("1", "192.0.2.1", rw)}, false, anyPrefix)
+	top, member := Export{Mountpoint: "/p/t", Name: "/t"}, Export{Mountpoint: "/p/t/m", Name: "/t/m", Member: true, Clients: clients}
+	if err := errors.Join(err, n.table.put(top), n.table.put(member), os.MkdirAll(n.where.marker(top), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	passage, fsid := n.where.root()+"/t", passageFSID("/t")
+	for client, admitted := range map[string]bool{"192.0.2.1": true, "192.0.2.2": false} {
+		options, found := n.optionsOf(client, passage), n.pathOf(client, `7 \x0200000000000000`+fsid)
+		if strings.HasSuffix(options, fsid) != admitted || (found == passage) != admitted {
+			t.Errorf("%s gets the options %q and the path %q", client, options, found)
+		}
+	}
+}
+
 // The kernel replaces its pipe at each start, and once more for a grace period. Without a reader
 // there, each client waits for half a minute and reclaims nothing.
 func TestKernelNFSPipeKeepsItsReader(t *testing.T) {
