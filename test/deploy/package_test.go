@@ -1,7 +1,9 @@
 package deploy
 
 import (
+	"cmp"
 	"debug/elf"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -25,17 +27,20 @@ func run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// built is where the packages are put; TestMain removes it.
+// built is where the packages are put.
 var built string
 
 func TestMain(m *testing.M) {
+	flag.StringVar(&built, "packages", "", "directory that keeps the packages for the next run")
+	flag.Parse()
 	os.Exit(func() int {
-		var err error
-		if built, err = os.MkdirTemp("", "tarn-deploy-"); err != nil {
+		temporary, err := os.MkdirTemp("", "tarn-deploy-")
+		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
-		defer os.RemoveAll(built) //nolint:errcheck // of files that nobody else uses
+		defer os.RemoveAll(temporary) //nolint:errcheck // of files that nobody else uses
+		built = cmp.Or(built, temporary)
 		defer printFailures()
 		return m.Run()
 	}())

@@ -56,16 +56,12 @@ func newSite(t *testing.T, withRelease bool) *site {
 
 func buildPackages(t *testing.T, withRelease bool) string {
 	dir := t.TempDir()
-	script := `make deb DIST="$0"`
-	if withRelease {
-		script += `
-			release() { git archive --prefix="$1/" "$2" | tar -xC "$sources"; make -C "$sources/$1" deb DIST="$0/$1" VERSION="$3" TOOLS="$PWD/.tools/bin"; }
-			sources=$3; release released "$1" 0.9.0; release older "$2" 0.8.0`
+	if out, err := exec.Command("make", "-C", root, "deb", "DIST="+dir).CombinedOutput(); err != nil {
+		t.Fatalf("build the package: %v\n%s", err, out)
 	}
-	build := exec.Command("sh", "-ec", script, dir, testenv.LastRelease, testenv.RefusedRelease, t.TempDir())
-	build.Dir = root
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the packages: %v\n%s", err, out)
+	if withRelease {
+		testenv.BuildRelease(t, root, testenv.LastRelease, "0.9.0", filepath.Join(dir, "released"))
+		testenv.BuildRelease(t, root, testenv.RefusedRelease, "0.8.0", filepath.Join(dir, "older"))
 	}
 	return dir
 }
@@ -194,12 +190,14 @@ func (s *site) pair(page string) {
 	s.types(s2, page, "tarn setup --join TOKEN --pool tank")
 }
 
+const lengthenLeases = `sed -i 's/^duration = "20s"/duration = "90s"/; s/^wait = "25s"/wait = "95s"/' /etc/tarn/{controlplane,agent}.toml
+	systemctl restart tarn-controlplane`
+
 // longerLeases gives emulated servers the time to stop a share before their dead-men do.
 func (s *site) longerLeases(servers ...machine) {
 	s.t.Helper()
 	for _, m := range servers {
-		s.sh(m, `sed -i 's/^duration = "20s"/duration = "90s"/; s/^wait = "25s"/wait = "95s"/' /etc/tarn/{controlplane,agent}.toml
-			systemctl restart tarn-controlplane`)
+		s.sh(m, lengthenLeases)
 	}
 	for _, m := range servers {
 		s.sh(m, "systemctl restart tarn-agent")

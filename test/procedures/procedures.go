@@ -1,0 +1,214 @@
+package procedures
+
+import (
+	"cmp"
+	"flag"
+	"slices"
+	"strings"
+)
+
+var procedures = map[string]func(*tree){
+	"restart":                (*tree).restart,
+	"reboot":                 (*tree).reboot,
+	"promotion and back":     (*tree).promoteAndBack,
+	"takeover and return":    (*tree).takeOverAndReturn,
+	"revert":                 (*tree).revert,
+	"new child":              (*tree).addChildren,
+	"lost member":            (*tree).recoverMember,
+	"new disks":              (*tree).changeDisks,
+	"restored control plane": (*tree).restoreControlPlane,
+	"drain":                  (*tree).drain,
+	"host replace":           (*tree).replaceHost,
+	"off-site recovery":      (*tree).recoverFromOffsite,
+	"upgrade":                (*tree).upgrade,
+	"leaving":                (*tree).leave,
+}
+
+// Journey names procedures that one tree goes through. An upgrade comes first, and one that ends s1 comes last.
+type Journey []string
+
+var chosen = flag.String("journey", "", "procedures of test/procedures to run instead, with commas between them")
+
+// Journeys has each procedure once.
+func Journeys() []Journey {
+	if *chosen != "" {
+		return []Journey{strings.Split(*chosen, ",")}
+	}
+	return []Journey{
+		{"restart", "promotion and back", "revert", "new child", "leaving"},
+		{"reboot", "takeover and return", "restored control plane", "host replace"},
+		{"upgrade", "new disks", "drain"},
+		{"lost member", "off-site recovery"},
+	}
+}
+
+// OnTheKernel is the journey of the slow, emulated servers.
+func OnTheKernel() Journey {
+	return strings.Split(cmp.Or(*chosen, "new child,promotion and back,reboot,leaving"), ",")
+}
+
+func (r *tree) restart() {
+	r.sh(s1, "systemctl restart tarn-agent")
+	r.check("a restart of the agent")
+	r.sh(s1, "systemctl stop tarn-agent tarn-helper tarn-deadman tarn-controlplane; systemctl start tarn-controlplane tarn-agent")
+}
+
+// off cuts the power of a server at home. zfs-fuse forgets what was only synced, so each pool gets a snapshot before.
+func (r *tree) off(host string) {
+	r.sh(host, "sync; for pool in $(zpool list -H -o name); do zfs snapshot $pool@$(date +%s); done")
+	r.Machines.Off(host)
+	r.hosts = slices.DeleteFunc(r.hosts, func(h string) bool { return h == host })
+}
+
+func (r *tree) on(host string) {
+	r.Machines.On(host)
+	r.hosts = append(r.hosts, host)
+}
+
+func (r *tree) reboot() {
+	r.off(s1)
+	r.on(s1)
+}
+
+func (r *tree) promote(host string) {
+	r.until(host, "tarn promote srv --to "+host+"#tank --yes")
+	r.active = host
+}
+
+func (r *tree) promoteAndBack() {
+	r.promote(s2)
+	r.check("a promotion")
+	r.promote(s1)
+}
+
+// without leaves a setting out of one check. Its host is off.
+func (r *tree) without(name string, check func()) {
+	all := r.settings
+	r.settings = slices.DeleteFunc(slices.Clone(all), func(s setting) bool { return s.name == name })
+	check()
+	r.settings = all
+}
+
+func (r *tree) takeOver() {
+	r.off(s1)
+	r.until(s2, "tarn takeover --s1-is-off")
+	r.active = s2
+}
+
+func (r *tree) takeOverAndReturn() {
+	r.takeOver()
+	r.without("local copy", func() { r.check("a takeover") })
+	r.on(s1)
+	r.check("the return of the former owner")
+	r.promote(s1)
+}
+
+func (r *tree) revert() {
+	r.sh(s1, `tarn group snapshot srv --name good --wait; echo spoilt | tee /tank/srv/team/plan /tank/srv/hr/name
+		tarn share revert srv good --yes --wait; tarn snapshot delete good --wait`)
+}
+
+// addChildren makes datasets below members that have settings of their own.
+func (r *tree) addChildren() {
+	r.sh(s1, "for d in hr/new docs/new vm/new ledger/new; do zfs create tank/srv/$d; fill $d; done")
+	r.settings = append(r.settings, setting{
+		name:   "new children",
+		access: []access{{staff, "hr/new", nothing}, {staff, "docs/new", reads}, {clerk, "docs/new", asNobody}, {staff, "vm/new", "0"}},
+		sights: []sight{{activeHost, "policy srv/ledger/new; policy srv/hr/new", "1h:all,400d:1d 1h:all,40d:1d"}},
+	})
+}
+
+// recoverMember follows "A lost dataset" for the members that have settings of their own.
+func (r *tree) recoverMember() {
+	for _, m := range []string{"hr", "docs", "ledger", "small"} {
+		r.sh(s1, "zfs set tarn:exclude=on tank/srv/"+m)
+	}
+	for _, m := range []string{"hr", "docs", "ledger", "small"} {
+		do := strings.NewReplacer("NAME", m).Replace
+		r.until(s1, do("! tarn share show srv/NAME && zfs destroy -r tank/srv/NAME"))
+		r.until(s1, do("tarn recover srv/NAME --from s2 --into tank/NAME"))
+		r.sh(s1, do("tarn share unmanage NAME --wait"))
+		// zfs-fuse is busy for a moment after an unmount.
+		r.until(s1, do("zfs list -rH -S name -o name tank/NAME | xargs -n1 zfs unmount || true; zfs rename tank/NAME tank/srv/NAME"))
+		r.sh(s1, do("zfs list -rH -o name tank/srv/NAME | xargs -n1 zfs mount || true"))
+	}
+}
+
+func (r *tree) changeDisks() {
+	r.sh(s1, `truncate -s 8G /var/fresh; zpool create -m none fresh /var/fresh; systemctl stop tarn-agent
+		zfs snapshot -r tank@move; zfs send -R tank@move >/var/stream; zfs receive -Fdu fresh </var/stream`)
+	r.until(s1, "zpool export tank")
+	r.until(s1, "zpool export fresh")
+	r.sh(s1, "rm /var/tank; zpool import -d /var fresh tank; zfs inherit mountpoint tank; systemctl start tarn-agent")
+	r.until(s1, "tarn status | grep 'tarn setup --reclaim tank'")
+	r.sh(s1, "tarn setup --reclaim tank")
+}
+
+func (r *tree) restoreControlPlane() {
+	r.sh(s2, "systemctl stop tarn-controlplane")
+	r.sh(s1, "tarn restore /root/backup")
+	r.sh(s2, "tarn setup --rejoin TOKEN")
+}
+
+// joins adds a new server.
+func (r *tree) joins(host, invitation string) {
+	r.Machines.Boot(host)
+	r.prepare("/opt", host)
+	r.sh(r.active, invitation)
+	r.sh(host, "tarn setup --join TOKEN --pool tank")
+	r.hosts = append(r.hosts, host)
+}
+
+func (r *tree) drain() {
+	r.joins(s3, "tarn setup --invite")
+	r.sh(s1, "tarn host drain s1 --dry-run 2>&1 | grep 'tank/srv/cache below it has no copy'")
+	r.until(s1, "zfs unmount tank/srv/cache || true; zfs rename tank/srv/cache tank/cache")
+	r.sh(s1, "tarn replica delete srv/s1#usb --yes --wait; tarn host drain s1")
+	r.differs("local copy", "deleted")
+	r.until(s1, "! zfs list tank/srv")
+	r.active = strings.TrimSpace(r.sh(s2, "copies | awk '{ print $4 }'"))
+	r.check("a drain")
+	r.promote(s3)
+}
+
+func (r *tree) replaceHost() {
+	r.takeOver()
+	r.joins(s3, "tarn setup --invite --lost s1")
+	r.until(s2, "tarn host replace s1 --to s3 --yes")
+	r.differs("local copy", "local copy")
+	r.promote(s3)
+}
+
+// recoverFromOffsite follows "When home is lost", with the backup from before the denial.
+func (r *tree) recoverFromOffsite() {
+	r.sh(s1, "tarn replica resync srv/"+box+" --wait")
+	safe := r.try(s1, "tar -cz -C /root backup -C /var/lib/tarn/pki ca.pem ca.key | base64 -w0; echo")
+	r.off(s1)
+	r.off(s2)
+	r.Machines.Boot(s3)
+	r.prepare("/opt", s3)
+	r.hosts, r.active = []string{s3}, s3
+	r.try(s3, "mkdir /root/safe; echo "+strings.TrimSpace(safe)+" | base64 -d | tar -xz -C /root/safe")
+	r.sh(s3, "tarn setup --pool tank --name s1")
+	_, advice, _ := strings.Cut(r.sh(s3, "tarn restore /root/safe/backup --ca /root/safe"), "address is new:\n")
+	r.sh(box, strings.Split(advice, "\n")[0])
+	r.until(s3, "tarn offsite recover "+box)
+	r.differs("local copy", "")
+}
+
+func (r *tree) upgrade() {
+	for _, host := range []string{s2, s1, box} {
+		r.sh(host, installFrom("/opt"))
+		r.until(s1, "tarn share list")
+	}
+	r.until(s1, "tarn status >/tmp/status && ! grep 'command version' /tmp/status")
+}
+
+// leave ends tarn on the active host. Its settings and copies end with it, and the plan has the exports that take their place.
+func (r *tree) leave() {
+	r.sh(s1, "tarn setup --leave --yes")
+	r.hosts = []string{s1}
+	r.differs("policies", "")
+	r.differs("local copy", "usb/srv")
+	r.differs("taken off-site copy", "")
+}
