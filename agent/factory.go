@@ -111,6 +111,7 @@ func (f *workerFactory) commonConfig() replicate.Config {
 		AwaitParents:   f.replicas.AwaitParents,
 		AwaitGroup:     f.replicas.AwaitGroup,
 		MembersMounted: f.replicas.MembersMounted,
+		LocalAccess:    f.cfg.LocalAccess,
 		LiesInMember:   f.replicas.LiesInMember,
 		Pause:          f.pause,
 

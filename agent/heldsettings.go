@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -8,7 +9,9 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"tarn/agent/barrier"
 	"tarn/agent/conf"
+	"tarn/internal/display"
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -101,4 +104,19 @@ func (h *heldSettings) save(f conf.InForce) {
 		return
 	}
 	h.inForce = f
+}
+
+// openBases describes the directories with shares that all accounts reach, although nobody has asked for that. tarn does
+// not close one that exists, since programs may pass through it.
+func openBases(cfg conf.Config) (open []*tarnv1.HeldSetting) {
+	for _, p := range cfg.Pools {
+		if dir := cmp.Or(p.Mountpoint, "/"+cfg.Layout().Root(p.Name)); cfg.ClosesBases() && barrier.IsOpenBase(dir) {
+			open = append(open, &tarnv1.HeldSetting{
+				Key: "local_access", InForce: "true", Configured: "false",
+				First: fmt.Sprintf("keep the host's accounts away from its shares with `chgrp %d %s; chmod %o %[2]s`, or let them in with "+
+					"local_access = true in agent.toml. Then run `systemctl restart tarn-agent`", barrier.AnonymousGroup, display.ShellWord(dir), barrier.BaseMode),
+			})
+		}
+	}
+	return open
 }

@@ -78,6 +78,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	if r.held.waits != nil {
 		host.HeldSettings = append(host.HeldSettings, r.held.waits)
 	}
+	host.HeldSettings = append(host.HeldSettings, openBases(r.cfg)...)
 	for _, p := range r.cfg.Pools {
 		pool := describePool(p, pools.Find(status, p.Name))
 		pool.Capabilities = r.pools.keyOf(p.Name).addTo(pool.GetCapabilities())

@@ -77,7 +77,7 @@ var arrows = map[string][]string{
 		"agent/naming", "agent/offsite", "proto/tarn/v1", "zfs",
 	},
 	"agent": {
-		"agent/assignments", "agent/cadence", "agent/cloneguard", "agent/conf", "agent/datasethome",
+		"agent/barrier", "agent/assignments", "agent/cadence", "agent/cloneguard", "agent/conf", "agent/datasethome",
 		"agent/divergent", "agent/endpoint", "agent/export", "agent/foreign", "agent/hostparts", "agent/inplace",
 		"agent/inquiry", "agent/inventory", "agent/keys", "agent/lease", "agent/mirror", "agent/offsite",
 		"agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/rights", "agent/ring",
@@ -101,7 +101,7 @@ var arrows = map[string][]string{
 		"proto/tarn/v1", "zfs",
 	},
 	"agent/inquiry": {
-		"agent/adoption", "agent/conf", "agent/datasethome", "agent/divergent", "agent/foreign", "agent/hostparts",
+		"agent/barrier", "agent/adoption", "agent/conf", "agent/datasethome", "agent/divergent", "agent/foreign", "agent/hostparts",
 		"agent/inplace", "agent/inventory", "agent/offsite", "agent/privsep", "agent/replicate", "agent/stream",
 		"agent/treediff", "agent/workers", "proto/tarn/v1", "zfs",
 	},
@@ -114,7 +114,7 @@ var arrows = map[string][]string{
 	// Below all four.
 	"agent/conf": {"agent/deadman/wire", "proto/tarn/v1", "zfs"},
 	"agent/hostparts": {
-		"agent/cadence", "agent/conf", "agent/datasethome", "agent/endpoint", "agent/export", "agent/gluster",
+		"agent/barrier", "agent/cadence", "agent/conf", "agent/datasethome", "agent/endpoint", "agent/export", "agent/gluster",
 		"agent/inplace", "agent/inventory", "agent/mirror", "agent/pools", "agent/privsep", "agent/replicate",
 		"agent/retention", "agent/stream", "agent/units", "controlplane/client", "controlplane/identity",
 		"proto/tarn/v1", "zfs", "zfs/dirzfs",
@@ -135,7 +135,8 @@ var arrows = map[string][]string{
 		"agent/replicate", "agent/retention", "agent/stream", "proto/tarn/v1", "zfs",
 	},
 	"agent/datasethome": {"agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "zfs"},
-	"agent/inplace":     {"agent/binds", "agent/naming", "agent/properties", "zfs"},
+	"agent/barrier":     {},
+	"agent/inplace":     {"agent/barrier", "agent/binds", "agent/naming", "agent/properties", "zfs"},
 	"agent/binds":       {"zfs"},
 	"agent/units":       {"zfs"},
 	"agent/treediff":    {"agent/inplace", "agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},
@@ -159,7 +160,7 @@ var arrows = map[string][]string{
 	"agent/properties": {"zfs"},
 	"agent/naming":     {"zfs"},
 	"agent/replicate": {
-		"agent/adoption", "agent/binds", "agent/cadence", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/keys",
+		"agent/adoption", "agent/barrier", "agent/binds", "agent/cadence", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/keys",
 		"agent/naming", "agent/properties", "agent/retention", "agent/stream", "agent/verify", "proto/tarn/v1", "zfs",
 	},
 	"agent/retention": {"agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},

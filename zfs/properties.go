@@ -88,6 +88,10 @@ var steeringPrefixes = []string{
 // one of tarn's.
 const PropRecorded = "tarn:recorded"
 
+// PropBarrier is the user property in which a copy notes the directory that keeps accounts away from the active replica.
+// It is replicated, too.
+const PropBarrier = "tarn:barrier"
+
 // recorded are the native properties that PropRecorded may have.
 var recorded = []string{
 	PropMountpoint, PropCanMount, PropReadOnly, PropOverlay, PropSetuid, PropDevices, PropShareNFS, PropShareSMB, PropQuota, PropRefQuota,
@@ -110,7 +114,7 @@ func ClassOf(name string) PropertyClass {
 	if !IsUserProperty(name) {
 		return travelling[name].class
 	}
-	if name != PropRecorded && slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+	if name != PropRecorded && name != PropBarrier && slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 		return ClassLocal
 	}
 	return ClassBehaviour

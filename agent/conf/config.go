@@ -43,6 +43,8 @@ type Config struct {
 	Storage string `toml:"storage"`
 	// Base is the dataset below each pool that holds the replicas. Default "tarn".
 	Base string `toml:"base"`
+	// LocalAccess lets the host's accounts pass through the directory of the base.
+	LocalAccess bool `toml:"local_access"`
 	// PKIDir holds ca.pem, node.pem and node.key. Default: pki below DataDir.
 	PKIDir string `toml:"pki_dir"`
 	// ReportInterval is the longest time between two full reports. It must be below the control

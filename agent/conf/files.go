@@ -60,3 +60,9 @@ func (c Config) ShareNames() (names map[string]string) {
 func (c Config) RecallFile(pool string) string {
 	return filepath.Join(c.Defaults().Helper.DataDir, "recall."+pool)
 }
+
+// ClosesBases reports whether the host's accounts are kept away from the replicas below the base. The embedded NFS
+// server may be such an account.
+func (c Config) ClosesBases() bool {
+	return !c.LocalAccess && c.Storage == StorageZFS && c.Export.Server != ExportEmbedded
+}

@@ -26,7 +26,20 @@ func (h belowBase) Install(ctx context.Context, from string) error {
 	return h.Engine.Rename(ctx, from, h.name())
 }
 
-func (h belowBase) Mount(ctx context.Context, name string) error { return h.Engine.Mount(ctx, name) }
+func (h belowBase) Mount(ctx context.Context, name string) error {
+	if err := h.makeDirectory(ctx); err != nil {
+		return err
+	}
+	return h.Engine.Mount(ctx, name)
+}
+
+// makeDirectory comes before ZFS, which would make the directory of the base open to all.
+func (h belowBase) makeDirectory(ctx context.Context) error {
+	if h.Dataset != "" || h.Places == nil {
+		return nil
+	}
+	return h.Places.Do(ctx, inplace.MakeBase, inplace.Place{Replica: h.Replica, Dataset: h.Base})
+}
 
 func (h belowBase) Unmount(ctx context.Context, name string, force bool) error {
 	return h.Engine.Unmount(ctx, name, force)
@@ -61,6 +74,9 @@ func (h belowBase) rename(ctx context.Context, from, to string) error {
 
 // Adopt leaves the dataset unmounted and read-only, until the rules of its role change that.
 func (h belowBase) Adopt(ctx context.Context, d zfs.Dataset, marks map[string]string, _ bool) error {
+	if err := h.makeDirectory(ctx); err != nil {
+		return err
+	}
 	before, err := OriginalOf(d)
 	if err != nil {
 		return err

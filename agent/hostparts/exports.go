@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"tarn/agent/barrier"
 	"tarn/agent/conf"
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
@@ -104,8 +105,8 @@ func TableOf(dir, server string) string { return filepath.Join(dir, "exports-"+s
 func CheckExports(layout conf.Layout) error {
 	for _, p := range layout.Pools {
 		dir := cmp.Or(p.Mountpoint, "/"+layout.Root(p.Name))
-		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
-			return fmt.Errorf("NFSv4 clients cannot pass through %s: chmod 755 %[1]s", dir)
+		if info, err := os.Stat(dir); err == nil && !barrier.PassesNFS(info) {
+			return fmt.Errorf("NFSv4 clients cannot pass through %s: run `chgrp %[2]d %[1]s; chmod g+x %[1]s`", dir, barrier.AnonymousGroup)
 		}
 		if err := export.KernelObstacle(export.KernelConfig{}, dir+"/REPLICA"); err != nil {
 			return err

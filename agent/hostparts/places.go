@@ -25,8 +25,8 @@ func PlaceConfig(cfg conf.Config, storage Storage) inplace.Config {
 	}
 	return inplace.Config{
 		Dir: cfg.RootDir(), Engine: storage, Bases: bases, NoPaths: cfg.Storage == conf.StorageDir,
-		Secrets:      []string{cfg.PKIDir, cfg.Encryption.KeyDir, cfg.DataDir, "/etc/tarn", "/var/lib/tarn"}, // the last two are the package's, with a node's keys
-		Unprivileged: unprivileged, OnlyAllowed: unprivileged && !cfg.Helper.Adopt,
+		Secrets:     []string{cfg.PKIDir, cfg.Encryption.KeyDir, cfg.DataDir, "/etc/tarn", "/var/lib/tarn"}, // the last two are the package's, with a node's keys
+		ClosesBases: cfg.ClosesBases(), Unprivileged: unprivileged, OnlyAllowed: unprivileged && !cfg.Helper.Adopt,
 		Unsealed: func(dir string, err error) {
 			cmp.Or(cfg.Logger, slog.Default()).Warn("programs can write into the directory while its share is not mounted", "path", dir, "err", err)
 		},

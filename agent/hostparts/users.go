@@ -11,6 +11,7 @@ import (
 	"tarn/agent/conf"
 	"tarn/agent/export"
 	"tarn/agent/privsep"
+	"tarn/internal/mounts"
 	"tarn/zfs"
 )
 
@@ -60,9 +61,10 @@ func (u Users) openOn(ctx context.Context, mountpoint string) ([]string, error) 
 	if u.cfg.Helper.Socket == "" {
 		return u.processes.Of(ctx, mountpoint)
 	}
-	device, err := zfs.DeviceOf(mountpoint)
-	if err != nil {
+	table, err := mounts.Current() // the agent's user may not reach the directory
+	m, isMounted := table.At(mountpoint)
+	if !isMounted {
 		return nil, err
 	}
-	return privsep.Client{Socket: u.cfg.Helper.Socket}.Holders(ctx, device)
+	return privsep.Client{Socket: u.cfg.Helper.Socket}.Holders(ctx, m.Device)
 }

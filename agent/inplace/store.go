@@ -29,7 +29,7 @@ type Place struct {
 	// Nested means that the path may lie in another dataset of the tree, so that it is not sealed.
 	Nested bool `json:"nested,omitempty"`
 	Kind   Kind `json:"kind,omitempty"`
-	// Properties is the argument of Furnish, in the form of a URL's query, or that of LiftQuotas.
+	// Properties is the argument of Furnish, in the form of a URL's query, or that of LiftQuotas or RaiseBarrier.
 	Properties string `json:"-"`
 }
 
@@ -80,6 +80,8 @@ type Config struct {
 	Engine Engine
 	// Bases maps the base dataset of each pool to the directory below which its replicas are mounted.
 	Bases map[string]string
+	// ClosesBases keeps the host's accounts out of those directories, when they are made.
+	ClosesBases bool
 	// OnlyAllowed refuses all datasets that root has not allowed.
 	OnlyAllowed bool
 	// Unprivileged means that the claims come from an agent without root.

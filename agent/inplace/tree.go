@@ -63,6 +63,10 @@ const (
 	// CheckSecrets returns a Refusal if Place.Dataset, or with Place.Tree a dataset below it, has tarn's own keys and is not
 	// encrypted, unless root has consented to that.
 	CheckSecrets Op = "secrets"
+	// MakeBase creates the directory of the base Place.Dataset, closed to the host's accounts, unless it exists.
+	MakeBase Op = "base"
+	// RaiseBarrier closes the directory above the path of a replica, except to the group whose id is Place.Properties.
+	RaiseBarrier Op = "barrier"
 )
 
 // Do performs a task for the claimed replica of p.
@@ -95,6 +99,10 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.flushVolumes(p.Dataset)
 	case op == CheckSecrets:
 		return s.checkSecrets(ctx, p)
+	case op == MakeBase:
+		return s.makeBase(p.Dataset)
+	case op == RaiseBarrier:
+		return s.raiseBarrier(r, p.Properties)
 	case r.Kind == Inert && (op == Mount || op == Replay):
 		return refusef("the copy of a backup is never mounted")
 	case r.Tree == "" || r.Dataset == "":

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/barrier"
 	"tarn/agent/conf"
 	"tarn/agent/foreign"
 	"tarn/agent/hostparts"
@@ -42,6 +43,9 @@ func (e *Examiner) addWays(ctx context.Context, q *tarnv1.ManageQuestion, found 
 	w.KernelServer, w.AnyPort = e.Export.Server == conf.ExportKernel, e.Export.AnyPort
 	if !q.GetSecondary() {
 		w.Members, w.Waiting, w.ProxmoxDisks = c.Members, c.Waiting, proxmoxDisks(c.Members)
+		if dir := cmp.Or(found.GetPath(), found.GetMountpoint()); path.IsAbs(dir) {
+			w.Barrier = barrier.Above(dir).Dir
+		}
 		foreign.AddPrefixes(ctx, w.GetExports(), net.DefaultResolver.LookupNetIP)
 		w.Containers, _ = e.Targets.Unbound(ctx, "", mountpointsOf(datasets)) // a promotion looks again
 	}

@@ -18,7 +18,7 @@ func UserProperties() []string {
 	return []string{naming.MarkShare, naming.MarkReplica, naming.MarkRole, naming.MarkEpoch, naming.MarkOp, naming.MarkPeers, naming.MarkSince, naming.MarkFrom, naming.MarkWas, naming.MarkBase, naming.MarkFlags, naming.MarkRoot,
 		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
 		naming.MarkFormer, properties.QuotaMark, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment,
-		naming.MarkSource, naming.MarkInert, naming.MarkKey, naming.MarkStays, naming.MarkOffered, naming.MarkTaken, zfs.PropRecorded,
+		naming.MarkSource, naming.MarkInert, naming.MarkKey, naming.MarkStays, naming.MarkOffered, naming.MarkTaken, zfs.PropRecorded, zfs.PropBarrier,
 		naming.MarkBlocks, naming.MarkCompared}
 }
 

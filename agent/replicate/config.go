@@ -94,6 +94,8 @@ type Config struct {
 	AwaitGroup func(*tarnv1.Assignment) error
 	// MembersMounted reports whether all assigned members of a replica's group are mounted. It may be nil.
 	MembersMounted func(*tarnv1.Assignment) bool
+	// LocalAccess lets a copy be mounted where accounts reach it that do not reach the active replica.
+	LocalAccess bool
 	// LiesInMember reports whether the mountpoint of a replica lies in another member of its group. It may be nil.
 	LiesInMember func(*tarnv1.Assignment) bool
 	// Pace delays pulls, and Hold limits retention; both optional.

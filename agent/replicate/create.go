@@ -95,6 +95,9 @@ func (w *Worker) installStaging(ctx context.Context) error {
 	if err := w.restoreParents(ctx); err != nil {
 		return err
 	}
+	if err := w.raiseBarrier(ctx); err != nil {
+		return err
+	}
 	w.s.released = true // it was never mounted
 	if err := w.home().Install(ctx, w.l.staging()); err != nil || w.s.f.replaced() == "" {
 		return err

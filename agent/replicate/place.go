@@ -45,6 +45,8 @@ type placement struct {
 	complete      bool
 	// arrived means that the dataset has been mounted at the share's path.
 	arrived bool
+	// nested means that the mountpoint may lie in another member.
+	nested bool
 }
 
 func (s *state) inPlace() bool { return s.l.place != "" }
@@ -88,7 +90,7 @@ func (s *state) claimDue() bool {
 func (w *Worker) claim(ctx context.Context) error {
 	s := &w.s
 	dir, nested := s.wantedPath(), w.cfg.LiesInMember != nil && w.cfg.LiesInMember(s.a)
-	next := placement{granted: true, wanted: dir, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
+	next := placement{granted: true, wanted: dir, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived, nested: nested}
 	refused := w.home().Claim(ctx, dir, nested)
 	if _, taken := errors.AsType[inplace.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {
 		return refused
@@ -103,6 +105,7 @@ func (w *Worker) claim(ctx context.Context) error {
 		next.path = dir
 	}
 	s.pathTried, s.place = s.pathTried && next.path == s.place.path, next
+	w.findBarrier()
 	return refused
 }
 

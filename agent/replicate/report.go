@@ -199,7 +199,7 @@ func (w *Worker) accessRevision() uint64 {
 		return 0
 	case e.active:
 		return e.revision
-	case w.s.following() && (!w.s.readable() || w.s.locked() || len(w.s.differing()) > 0):
+	case w.s.following() && (!w.s.readable() || w.s.locked() || len(w.s.differing()) > 0 || w.s.tooOpen()):
 		return w.s.a.GetExports().GetRevision()
 	}
 	return 0
@@ -290,7 +290,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	case w.key.file.misfit != nil && w.s.f.ds != nil:
 		return w.keyReport()
 	default:
-		return cmp.Or(w.treeReport(), w.childReport(), w.quotaReport(), w.propertiesReport())
+		return cmp.Or(w.treeReport(), w.childReport(), w.quotaReport(), w.propertiesReport(), w.barrierReport())
 	}
 	code, sentence := explain(of, worst.err)
 	if code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE {

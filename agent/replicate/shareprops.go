@@ -246,6 +246,7 @@ func (w *Worker) takeListing() {
 		return
 	}
 	p.base = seen.base
+	w.findBarrier()
 	switch {
 	case w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE:
 		_, w.s.uncopied = w.publishProperties(seen.own)
@@ -259,6 +260,9 @@ func (w *Worker) takeListing() {
 // properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
+	if values[zfs.PropBarrier], _ = w.barrier.Load().(string); values[zfs.PropBarrier] == "" {
+		delete(values, zfs.PropBarrier)
+	}
 	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == inplace.Source {
 		values[zfs.PropRecorded] = properties.Record(w.l.dataset(), own)
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/barrier"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/verify"
@@ -75,9 +76,12 @@ type state struct {
 	keyErr error
 	props  shareProperties
 	place  placement
-	target target
-	tail   tail
-	source sourceChecks
+	// barrier keeps accounts away from the dataset, unless localAccess says that they may pass.
+	barrier     barrier.Barrier
+	localAccess bool
+	target      target
+	tail        tail
+	source      sourceChecks
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
 	// asideDamage is the damage of the dataset that was last put aside, which is reported under its old name for a while.

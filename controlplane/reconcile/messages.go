@@ -87,7 +87,7 @@ func Sentence(e *tarnv1.ReplicaError) string {
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK:
 		return "The active replica was taken back to an earlier state. This replica still has the later one; ask the operator before the share is written again."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER:
-		return "The replica's host cannot give it the ZFS properties of the active replica, such as those for ACLs. Ask the operator."
+		return "The replica's host cannot give it the ZFS properties or the protection of the active replica, such as its ACLs. Ask the operator."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE:
 		return "The dataset cannot be adopted or given back as it is. The replica's error says what to change."
 	}

@@ -204,6 +204,10 @@ func printOtherWays(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarn
 	eachOnce(plan.GetPreview().GetCopy().GetWays().GetExports(), func(e *tarnv1.ForeignExport) string {
 		return "on " + to + ", " + display.Export(e) + "; with a copy there, that ends or is a problem"
 	}, line)
+	if dir := ways.GetBarrier(); dir != "" {
+		planLine(w, "%s keeps other accounts out, so a copy is mounted only behind such a directory", dir)
+		planLine(w, "one that tarn makes on %s belongs to root; `chown` lets its owner in there", to)
+	}
 	for _, file := range ways.GetUnreadFiles() {
 		planLine(w, "exports may be missing here: the agent cannot read %s", file)
 	}

@@ -159,7 +159,9 @@ type Ways struct {
 	KernelServer bool `protobuf:"varint,8,opt,name=kernel_server,json=kernelServer,proto3" json:"kernel_server,omitempty"`
 	AnyPort      bool `protobuf:"varint,9,opt,name=any_port,json=anyPort,proto3" json:"any_port,omitempty"`
 	// The export with fsid=0. NFSv4 clients see only the directories below it.
-	Nfs4Root      *ForeignExport `protobuf:"bytes,10,opt,name=nfs4_root,json=nfs4Root,proto3" json:"nfs4_root,omitempty"`
+	Nfs4Root *ForeignExport `protobuf:"bytes,10,opt,name=nfs4_root,json=nfs4Root,proto3" json:"nfs4_root,omitempty"`
+	// The directory above the mountpoint that keeps other accounts out.
+	Barrier       string `protobuf:"bytes,20,opt,name=barrier,proto3" json:"barrier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +271,13 @@ func (x *Ways) GetNfs4Root() *ForeignExport {
 		return x.Nfs4Root
 	}
 	return nil
+}
+
+func (x *Ways) GetBarrier() string {
+	if x != nil {
+		return x.Barrier
+	}
+	return ""
 }
 
 // ForeignExport is one client's entry in an export.
@@ -1023,7 +1032,7 @@ var File_tarn_v1_ways_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\n" +
-	"\x12tarn/v1/ways.proto\x12\atarn.v1\"\xab\x03\n" +
+	"\x12tarn/v1/ways.proto\x12\atarn.v1\"\xc5\x03\n" +
 	"\x04Ways\x120\n" +
 	"\aexports\x18\x01 \x03(\v2\x16.tarn.v1.ForeignExportR\aexports\x12(\n" +
 	"\x05binds\x18\x02 \x03(\v2\x12.tarn.v1.BindMountR\x05binds\x12!\n" +
@@ -1038,7 +1047,8 @@ const file_tarn_v1_ways_proto_rawDesc = "" +
 	"\rkernel_server\x18\b \x01(\bR\fkernelServer\x12\x19\n" +
 	"\bany_port\x18\t \x01(\bR\aanyPort\x123\n" +
 	"\tnfs4_root\x18\n" +
-	" \x01(\v2\x16.tarn.v1.ForeignExportR\bnfs4Root\"\xba\x03\n" +
+	" \x01(\v2\x16.tarn.v1.ForeignExportR\bnfs4Root\x12\x18\n" +
+	"\abarrier\x18\x14 \x01(\tR\abarrier\"\xba\x03\n" +
 	"\rForeignExport\x12-\n" +
 	"\x06origin\x18\x01 \x01(\x0e2\x15.tarn.v1.ExportOriginR\x06origin\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x12\n" +

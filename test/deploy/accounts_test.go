@@ -1,0 +1,38 @@
+package deploy
+
+// localAccounts tries an account of each server on a share that tarn creates, and on datasets in private directories.
+func localAccounts(s *site, s1, s2 *server) {
+	const stranger, colleague = "setpriv --reuid 1001 --regid 1001 --clear-groups ", "setpriv --reuid 1002 --regid 2000 --clear-groups "
+	s1.sh("tarn share create web --size 1 --zone s1 --wait; tarn replica create web --to s2 --wait; tarn access allow web 192.0.2.100 --wait")
+	for _, v := range []*server{s1, s2} {
+		v.until("mountpoint /tank/tarn/$(tarn -q replica show web/" + v.name + ")")
+		v.refuses(stranger+"ls /tank/tarn/$(tarn -q replica show web/"+v.name+")", "Permission denied")
+	}
+	s1.takesWrites("/tank/tarn/" + s1.sh("tarn -q replica show web/s1 | tr -d '\\n'"))
+	s1.sh("tarn promote web --to s2")
+
+	s1.sh(`for d in ann/docs team/plans bob/mail; do zfs create -p tank/$d; echo secret >/tank/$d/file; done
+		chmod 700 /tank/ann /tank/bob; chgrp 2000 /tank/team; chmod 750 /tank/team`)
+	s2.sh("mkdir -p /tank/bob/other")
+	for _, d := range []string{"ann/docs", "team/plans", "bob/mail"} {
+		s.says(s1.sh("tarn replicate tank/"+d+" --to s2"), "keeps other accounts out")
+	}
+	s2.until("grep secret /tank/ann/docs/file && " + colleague + "grep secret /tank/team/plans/file")
+	for _, d := range []string{"ann/docs", "team/plans"} {
+		s2.refuses(stranger+"cat /tank/"+d+"/file", "Permission denied")
+	}
+
+	// tarn does not close a directory that has another use.
+	s2.until("tarn status | grep -F 'chmod go= /tank/bob' && ! mountpoint /tank/bob/mail")
+	s2.sh("chmod go= /tank/bob")
+	s2.until("grep secret /tank/bob/mail/file && tarn check")
+	s1.sh("tarn promote plans --to s2")
+	s1.until("grep secret /tank/team/plans/file && tarn check")
+
+	// A directory that is closed later counts too, as does one that an earlier release has left open.
+	s1.sh("chmod 700 /tank")
+	s2.sh("chmod 755 /tank/tarn; systemctl restart tarn-agent")
+	s2.until("tarn status | grep -F 'chmod go= /tank' && ! mountpoint /tank/home && tarn status | grep -F 'chmod 710 /tank/tarn'")
+	s2.sh("sed -i '1i local_access = true' /etc/tarn/agent.toml; systemctl restart tarn-agent")
+	s2.until("mountpoint /tank/home && tarn check")
+}
