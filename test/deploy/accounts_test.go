@@ -13,7 +13,7 @@ func localAccounts(s *site, s1, s2 *server) {
 
 	s1.sh(`for d in ann/docs team/plans bob/mail; do zfs create -p tank/$d; echo secret >/tank/$d/file; done
 		chmod 700 /tank/ann /tank/bob; chgrp 2000 /tank/team; chmod 750 /tank/team`)
-	s2.sh("mkdir -p /tank/bob/other")
+	s2.sh("zfs create tank/bob")
 	for _, d := range []string{"ann/docs", "team/plans", "bob/mail"} {
 		s.says(s1.sh("tarn replicate tank/"+d+" --to s2"), "keeps other accounts out")
 	}

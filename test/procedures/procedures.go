@@ -113,19 +113,22 @@ func (r *tree) addChildren() {
 	r.sh(s1, "for d in hr/new docs/new vm/new ledger/new; do zfs create tank/srv/$d; fill $d; done")
 	r.settings = append(r.settings, setting{
 		name:   "new children",
-		access: []access{{staff, "hr/new", nothing}, {staff, "docs/new", reads}, {clerk, "docs/new", asNobody}, {staff, "vm/new", "0"}},
+		access: []access{{staff, "hr/new", nothing}, {staff, "docs/new", reads}, {staff, "vm/new", "0"}},
 		sights: []sight{{activeHost, "policy srv/ledger/new; policy srv/hr/new", "1h:all,400d:1d 1h:all,40d:1d"}},
 	})
 }
 
 // recoverMember follows "A lost dataset" for the members that have settings of their own.
 func (r *tree) recoverMember() {
-	for _, m := range []string{"hr", "docs", "ledger", "small"} {
-		r.sh(s1, "zfs set tarn:exclude=on tank/srv/"+m)
+	lost := []string{"hr", "docs", "ledger", "small"}
+	r.sh(s1, "systemctl stop tarn-agent")
+	for _, m := range lost {
+		r.sh(s1, "destroy tank/srv/"+m)
 	}
-	for _, m := range []string{"hr", "docs", "ledger", "small"} {
+	r.sh(s1, "systemctl start tarn-agent")
+	for _, m := range lost {
 		do := strings.NewReplacer("NAME", m).Replace
-		r.until(s1, do("! tarn share show srv/NAME && zfs destroy -r tank/srv/NAME"))
+		r.until(s1, do("tarn share list && ! tarn share show srv/NAME"))
 		r.until(s1, do("tarn recover srv/NAME --from s2 --into tank/NAME"))
 		r.sh(s1, do("tarn share unmanage NAME --wait"))
 		// zfs-fuse is busy for a moment after an unmount.

@@ -75,8 +75,14 @@ var settings = []setting{
 	},
 	{
 		name: "own rules", datasets: []string{"docs"},
-		flags:  "--allow-ro tank/srv/docs=" + staff + " --allow tank/srv/docs=" + clerk,
-		access: []access{{staff, "docs", reads}, {clerk, "docs", asNobody}},
+		flags:  "--allow-ro tank/srv/docs=" + staff,
+		access: []access{{staff, "docs", reads}, {clerk, "docs", nothing}},
+	},
+	{
+		// NFS-Ganesha hides such a member; see docs/use/nfs.md.
+		name: "client of one member", site: kernelOnly, datasets: []string{"desk"},
+		flags:  "--allow tank/srv/desk=" + clerk,
+		access: []access{{clerk, "desk", asNobody}, {staff, "desk", nothing}},
 	},
 	{
 		name: "squashing", datasets: []string{"vm", "media"},
