@@ -16,12 +16,6 @@ dataset() { findmnt -fno SOURCE /tank/srv/$1; }
 property() { zfs get -Hp -o value $1 $(dataset $2); }
 snapshot() { zfs list -H -t snapshot -o name -r $(dataset $1) | sed -n "s|^$(dataset $1)@\($2\)$|\1|p"; }
 policy() { tarn share retention $1 | sed -n 's/^policy: \([^ ]*\).*/\1/p'; }
-destroy() { # without bookmarks, tarn holds snapshots
-	for snapshot in $(zfs list -rH -t snapshot -o name $1); do
-		for tag in $(zfs holds $snapshot | awk 'NR > 1 { print $2 }'); do zfs release $tag $snapshot; done
-	done
-	zfs destroy -r $1
-}
 copies() { tarn group show srv | grep '^srv '; }
 `
 

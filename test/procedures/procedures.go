@@ -121,11 +121,15 @@ func (r *tree) addChildren() {
 // recoverMember follows "A lost dataset" for the members that have settings of their own.
 func (r *tree) recoverMember() {
 	lost := []string{"hr", "docs", "ledger", "small"}
-	r.sh(s1, "systemctl stop tarn-agent")
-	for _, m := range lost {
-		r.sh(s1, "destroy tank/srv/"+m)
-	}
-	r.sh(s1, "systemctl start tarn-agent")
+	// Without bookmarks, the active dataset has a hold for each copy.
+	r.sh(s1, `copies=$(for m in `+strings.Join(lost, " ")+` hr/pay; do tarn -q replica list --share srv/$m; done)
+		systemctl stop tarn-agent
+		for m in `+strings.Join(lost, " ")+`; do
+			all=$(zfs list -rH -t snapshot -o name tank/srv/$m)
+			for copy in $copies; do zfs release tarn.step.$copy $all 2>/dev/null || true; done
+			zfs destroy -r tank/srv/$m
+		done
+		systemctl start tarn-agent`)
 	for _, m := range lost {
 		do := strings.NewReplacer("NAME", m).Replace
 		r.until(s1, do("tarn share list && ! tarn share show srv/NAME"))
