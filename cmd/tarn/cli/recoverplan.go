@@ -46,6 +46,9 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 		fmt.Fprintf(w, "  it is the dataset %s on %s, at %s\n", s.GetDataset(), req.GetToHost(), command.Printable(cmp.Or(s.GetPath(), "its own mountpoint")))
 	}
 	fmt.Fprintf(w, "  it goes on from the state of %s\n", stampText(s.GetMoment()))
+	if s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_NEW && !s.GetGroup() && !backup {
+		fmt.Fprintln(w, "  it is in no tree, so it has no quota or refquota that `zfs set` has given it")
+	}
 	if s.GetLosesEncryption() {
 		fmt.Fprintln(w, "  it is stored UNENCRYPTED there, although its copy or its new parent is encrypted; a pool with a key at its top would encrypt it")
 	}
