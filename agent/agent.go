@@ -118,7 +118,7 @@ func (a *Agent) build(cfg Config, engine hostparts.Storage) error {
 	if a.held, err = openHeld(&cfg, a.wake.register); err != nil {
 		return err
 	}
-	revoked, err := identity.OpenRevocations(filepath.Join(cfg.DataDir, revokedFile))
+	revoked, err := identity.OpenRevocations(filepath.Join(cfg.DataDir, conf.RevokedFile))
 	if err != nil {
 		return err
 	}

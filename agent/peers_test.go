@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/agent/conf"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -169,7 +170,7 @@ func handshake(t *testing.T, server *identity.Material, conf *tls.Config) error 
 // TestDamagedRevocationsStopTheAgent: it does not go on as if nobody were revoked.
 func TestDamagedRevocationsStopTheAgent(t *testing.T) {
 	h := newHost(t, newPlane(), newCA(t), "a")
-	if err := os.WriteFile(filepath.Join(h.cfg.DataDir, revokedFile), []byte("tarn revocations 1\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(h.cfg.DataDir, conf.RevokedFile), []byte("tarn revocations 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if a, err := New(h.cfg); err == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/agent/conf"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -80,7 +81,7 @@ func TestOnlyAgentsPull(t *testing.T) {
 // portPeers are those of an agent that nobody is revoked for yet.
 func portPeers(t *testing.T, ca *identity.CA) *peers {
 	t.Helper()
-	revoked, err := identity.OpenRevocations(filepath.Join(t.TempDir(), revokedFile))
+	revoked, err := identity.OpenRevocations(filepath.Join(t.TempDir(), conf.RevokedFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,18 +41,3 @@ func (s *state) changesOnlyOwnKeys(member *tarnv1.Share, c *raftv1.SetShareSpecs
 	ownsOthers := slices.ContainsFunc(c.GetPromise().GetOwnSpecKeys(), func(key string) bool { return !isMemberKey(key) })
 	return s.minVersion >= Version14 && IsMember(member) && !ownsOthers && maps.Equal(others(member), others(c.GetPromise()))
 }
-
-// specsBelow returns the extra specs of a group, with the member's own values of extraspec.MemberKeys.
-func specsBelow(group, member *tarnv1.Share) map[string]string {
-	specs := maps.Clone(group.GetExtraSpecs())
-	for _, key := range member.GetOwnSpecKeys() {
-		if !isMemberKey(key) {
-			continue
-		}
-		delete(specs, key)
-		if value, has := member.GetExtraSpecs()[key]; has {
-			specs[key] = value
-		}
-	}
-	return specs
-}

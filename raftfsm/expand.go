@@ -74,7 +74,7 @@ func (s *state) shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Statu
 func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	out := changeShare(share)
 	clearShareOutput(out)
-	out.Promotions, out.Stays, out.FormerMemberPolicies = nil, nil, nil
+	out.Promotions, out.Stays, out.FormerMemberPolicies, out.AwaitedKeeps, out.RecoveredSettings = nil, nil, nil, nil, nil
 	r := s.representative(share)
 	out.Status, out.AvailabilityZone, out.Host = s.shownStatus(share, r), r.GetAvailabilityZone(), r.GetHost()
 	out.Progress, out.ShareServerId = progressOf(r), r.GetShareServer().GetId()

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/cause"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -117,7 +118,23 @@ func (tx *txn) cloneMembers(group *tarnv1.Share, root *tarnv1.Replica, origins [
 		tx.storeNewShare(m, r, host)
 		tx.raiseAccess(m)
 	}
+	tx.cloneLimits(group)
 	return nil
+}
+
+// cloneLimits gives the members of a clone the limits that their sources set to clients.
+func (tx *txn) cloneLimits(clone *tarnv1.Share) {
+	if tx.s.minVersion < Version15 {
+		return
+	}
+	for _, m := range tx.s.MembersOf(clone) {
+		tx.follow(m, true)
+		source, _ := tx.s.Share(m.GetOrigin().GetShareId())
+		own := tx.s.OwnSettings(source)
+		delete(own.Specs, extraspec.KeepKey)
+		own.Keeps = nil
+		tx.returnSettings(m.GetId(), own)
+	}
 }
 
 // GroupLoss returns the loss of a share's running promotion. That of a group is the loss of its worst member.

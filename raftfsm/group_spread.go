@@ -49,6 +49,9 @@ func (tx *txn) spread(group *tarnv1.Share, r *tarnv1.Replica, args proto.Message
 	if err := tx.spreadToGroup(group, members, args); err != nil {
 		return err
 	}
+	if c, ok := args.(*raftv1.SetReplicaKeep); ok && tx.s.minVersion >= Version15 {
+		return tx.spreadKeepBelow(group, r, c.GetNow())
+	}
 	for _, m := range members {
 		if err := tx.spreadTo(m, group, r, args); err != nil {
 			err.Message = fmt.Sprintf("member %q: %s", m.GetName(), err.Message)
@@ -107,9 +110,7 @@ func (tx *txn) spreadTo(m, group *tarnv1.Share, r *tarnv1.Replica, args proto.Me
 	case *raftv1.AcknowledgeLoss:
 		tx.forgetLosses(m, func(l *tarnv1.Loss) bool { return !hasLossAt(now, l) })
 	case *raftv1.SetShareSpecs:
-		next := changeShare(m)
-		followSpecs(next, now, isEncrypted(m))
-		tx.followKeep(m, tx.saveShare(m, next), c.GetNow() && !HasOwnPolicy(m))
+		tx.follow(m, c.GetNow() && tx.s.HasGroupsPolicy(m))
 	case *raftv1.SetReplicaKeep:
 		if beside := tx.s.Beside(m, r); beside != nil {
 			return tx.spreadKeep(m, beside, r, c)

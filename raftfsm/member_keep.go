@@ -13,8 +13,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The replica of a member has the Replica.keep of its group's replica on that pool, and the member has the tarn:keep of its
-// group. Since Version14 each can have its own.
+// The replica of a member has the Replica.keep of the replica above it on that pool, and the member has the tarn:keep of the
+// share above it. Since Version14 each can have its own.
 
 // HasOwnPolicy reports whether a member has a tarn:keep of its own.
 func HasOwnPolicy(member *tarnv1.Share) bool {
@@ -32,46 +32,61 @@ func (tx *txn) ownKeep(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.SetReplicaK
 	if !c.GetFollowGroup() {
 		return c.GetKeep(), tx.s.minVersion >= Version14 && IsMember(s) && c.GetKeep() != "", nil
 	}
-	group, ok := tx.s.Share(s.GetGroupId())
-	if !ok || !IsMember(s) {
+	if _, ok := tx.s.Share(s.GetGroupId()); !ok || !IsMember(s) {
 		return "", false, refuseFor(cause.Unsupported, "follow_group", "share %q is no member of a group; `--keep share` selects its policy", s.GetName())
 	}
-	return tx.s.Beside(group, r).GetKeep(), false, nil
+	return tx.s.BesideAbove(s, r).GetKeep(), false, nil
 }
 
-// spreadKeep passes a change of ofGroup's policy on to the replica r of a member, unless that has its own.
+// BesideAbove returns the nearest replica above a member on the pool of r, or nil.
+func (s *state) BesideAbove(member *tarnv1.Share, r *tarnv1.Replica) *tarnv1.Replica {
+	above := s.Above(member)
+	if beside := s.Beside(above, r); beside != nil || !IsMember(above) {
+		return beside
+	}
+	return s.BesideAbove(above, r)
+}
+
+// spreadKeep passes a change of ofGroup's policy on to the replica r of a member, unless that has its own. It serves
+// below Version15.
 func (tx *txn) spreadKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica, c *raftv1.SetReplicaKeep) *Error {
 	if tx.s.minVersion < Version14 || !KeepsApart(r, ofGroup) {
 		_, err := tx.changeKeep(m, r, &tarnv1.Replica{Keep: c.GetKeep()}, c.GetNow() && !HasOwnPolicy(m))
 		return err
 	}
-	if !r.GetOwnKeep() && r.GetKeep() != "" { // the group may now get the same policy, and then another
+	tx.markOwnKeep(r)
+	return nil
+}
+
+// markOwnKeep records that a policy is the replica's own. The one above may get the same policy, and then another.
+func (tx *txn) markOwnKeep(r *tarnv1.Replica) {
+	if !r.GetOwnKeep() && r.GetKeep() != "" {
 		next := proto.CloneOf(r)
 		next.OwnKeep = true
 		tx.saveReplica(r, next)
 	}
-	return nil
 }
 
-// inheritKeep gives the new copy r of a member the policy of ofGroup, or the member's own on the pool of ofGroup's predecessor.
+// inheritKeep gives the new copy r of a member the policy above it, or the member's own on the pool of ofGroup's predecessor.
 func (tx *txn) inheritKeep(m *tarnv1.Share, r, ofGroup *tarnv1.Replica) {
 	if tx.s.minVersion < Version14 {
 		return
 	}
-	r.Keep = ofGroup.GetKeep() // an off-site host's default would count as its own
+	r.Keep = tx.s.BesideAbove(m, ofGroup).GetKeep() // an off-site host's default would count as its own
 	former, _ := tx.s.Replica(cmp.Or(ofGroup.GetMetadata()[extraspec.ReplacesKey], ofGroup.GetMovesFrom(), ofGroup.GetSpareFor()))
-	if own := tx.s.Beside(m, former); former.GetShareId() == ofGroup.GetShareId() && KeepsApart(own, former) {
+	if own := tx.s.Beside(m, former); former.GetShareId() == ofGroup.GetShareId() && KeepsApart(own, tx.s.BesideAbove(m, former)) {
 		r.Keep, r.OwnKeep = own.GetKeep(), own.GetKeep() != ""
 	}
+	tx.takeAwaitedKeep(r)
 }
 
 // maxFormerPolicies limits Share.former_member_policies.
 const maxFormerPolicies = 1000
 
-// notePolicy records in a changed group the own policies that a leaving member has on its owner. Its dataset may return with
-// the history that the group's policy would destroy.
+// notePolicy records in a changed group the own policies that a leaving member has on its owner, at Version14. Since then
+// its dataset does that.
 func (tx *txn) notePolicy(group, m *tarnv1.Share) {
-	if tx.s.minVersion < Version14 {
+	if tx.s.minVersion != Version14 {
 		return
 	}
 	own := &tarnv1.FormerMemberPolicy{}
@@ -96,6 +111,27 @@ func (tx *txn) returnPolicy(replicaID string, former *tarnv1.FormerMemberPolicy)
 		next.Keep, next.OwnKeep = former.GetOfActiveReplica(), true
 		tx.putReplica(next)
 	}
+}
+
+// takeFormerPolicy removes the policies that notePolicy has stored for the name of the new member m, whose replica is r. It
+// returns those that keep a state that m would not, or nil: the dataset may be a namesake.
+func (tx *txn) takeFormerPolicy(m *tarnv1.Share, r *tarnv1.Replica) *tarnv1.OwnSettings {
+	group, _ := tx.s.Share(m.GetGroupId())
+	former, stored := group.GetFormerMemberPolicies()[m.GetMemberName()]
+	if !stored {
+		return nil
+	}
+	next := changeShare(group)
+	delete(next.FormerMemberPolicies, m.GetMemberName())
+	tx.saveShare(group, next)
+	own := &tarnv1.OwnSettings{}
+	if policy := former.GetOfShare(); extraspec.Shorter(policy, extraspec.KeepText(m, nil)) {
+		own.Specs = map[string]string{extraspec.KeepKey: policy}
+	}
+	if owner, _ := tx.s.Replica(r.GetId()); extraspec.Shorter(former.GetOfActiveReplica(), extraspec.KeepText(m, owner)) {
+		own.Keeps = map[string]string{poolKeyOf(owner): former.GetOfActiveReplica()}
+	}
+	return own
 }
 
 // recoverPolicy gives a member the own tarn:keep that the label of its copy has, if any.

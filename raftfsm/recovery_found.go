@@ -24,24 +24,35 @@ func (tx *txn) addFound(c *raftv1.BeginRecovery) (map[string]*raftv1.FoundCopy, 
 		return nil, nil
 	}
 	rootID := c.GetFound()[0].GetShare().GetId()
-	if root, _ := tx.s.Share(rootID); root.GetFencing().GetEpoch() != c.GetExpectedEpoch() {
+	root, _ := tx.s.Share(rootID)
+	if root.GetFencing().GetEpoch() != c.GetExpectedEpoch() {
 		return nil, refuse(Aborted, "expected_epoch", "the share has changed since the plan was made; repeat the command")
 	}
+	return byShare, tx.reshape(root, func() *Error { return tx.followCopies(c, rootID, byShare) })
+}
+
+func (tx *txn) followCopies(c *raftv1.BeginRecovery, rootID string, byShare map[string]*raftv1.FoundCopy) *Error {
 	for _, m := range slices.Collect(tx.s.AllMembers(rootID)) {
 		if owner, _ := tx.owner(m); IsMember(m) && byShare[m.GetId()] == nil {
 			tx.removeReplica(owner) // its copy, if there is one, becomes an orphan
 		}
 	}
-	for _, f := range c.GetFound() {
+	found := slices.Clone(c.GetFound())
+	if tx.s.minVersion >= Version15 { // a member inherits from the one above it
+		slices.SortStableFunc(found[1:], func(a, b *raftv1.FoundCopy) int {
+			return cmp.Compare(a.GetShare().GetMemberName(), b.GetShare().GetMemberName())
+		})
+	}
+	for _, f := range found {
 		s, err := tx.foundShare(f, rootID, c)
 		if err == nil {
 			err = tx.foundSource(s, f.GetSource())
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return byShare, nil
+	return nil
 }
 
 // foundShare returns the share of a copy, after it has added or corrected its record.
@@ -63,6 +74,9 @@ func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRec
 	default:
 		member := tx.newMember(root, &tarnv1.TreeDataset{Name: said.GetMemberName(), Path: said.GetPath(), Encrypted: isEncrypted(said)})
 		tx.recoverPolicy(member, said)
+		if tx.s.minVersion >= Version15 {
+			member.RecoveredSettings = said.GetRecoveredSettings()
+		}
 		member.Id, member.SizeGib, said = said.GetId(), said.GetSizeGib(), member
 	}
 	host, _, err := tx.placement(&tarnv1.Replica{HostId: c.GetHostId(), Pool: c.GetPool()})
@@ -71,7 +85,13 @@ func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRec
 	}
 	// This replica stands for the lost owner, and leaves the state in the same command.
 	tx.storeNewShare(said, &tarnv1.Replica{Id: derivedID(said.GetId(), "lost", tx.s.index), Pool: c.GetPool()}, host)
-	return said, nil
+	if IsMember(said) {
+		tx.returnSettings(said.GetId(), f.GetSettings())
+	} else {
+		tx.returnLimits(said, f.GetSettings())
+	}
+	s, _ = tx.s.Share(said.GetId())
+	return s, nil
 }
 
 // followCopy gives a known share the place that its copy's label has, and withdraws its soft deletion.

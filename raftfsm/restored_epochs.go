@@ -32,6 +32,9 @@ func (s *state) unsettle() {
 			continue
 		}
 		next := proto.CloneOf(share)
+		if len(share.GetFencing().GetUnheardReplicaIds()) == 0 || share.GetFencing().RestoredAccessRevision == nil {
+			next.Fencing.RestoredAccessRevision = new(share.GetAccessRevision())
+		}
 		next.Fencing.UnheardReplicaIds = nil
 		next.ScheduledToBeDeletedAt = nil // the share may have been undeleted after the backup
 		for _, r := range s.ReplicasOfShare(share.GetId()) {
@@ -53,6 +56,8 @@ func (tx *txn) recordFoundEpochs(t *raftv1.ShareTransition) bool {
 	if !ok || tx.s.index < RestoredGap || f.GetEpoch() != found.GetExpectedEpoch() {
 		return false // a state that was never restored knows all epochs
 	}
+	tx.withdraw(s, found.GetLaterSettings())
+	s, _ = tx.s.Share(s.GetId())
 	next := changeShare(s)
 	f = next.GetFencing()
 	f.UnheardReplicaIds = slices.DeleteFunc(f.GetUnheardReplicaIds(), func(id string) bool {

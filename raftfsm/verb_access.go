@@ -180,20 +180,21 @@ func (tx *txn) purgeRules(s *tarnv1.Share) {
 			tx.dropRule(rule)
 		}
 	}
-	if group, ok := tx.s.Share(s.GetGroupId()); ok && IsMember(s) && tx.s.minVersion >= Version12 {
-		tx.purgeRules(group)
+	if above := tx.s.Above(s); above != nil && IsMember(s) && tx.s.minVersion >= Version12 {
+		tx.purgeRules(above)
 	}
 }
 
-// membersAdmit reports whether a member of a group is still exported with a rule of that group.
-func (s *state) membersAdmit(group *tarnv1.Share, rule *tarnv1.AccessRule) bool {
-	if s.minVersion < Version12 || group.GetTree() == nil {
+// membersAdmit reports whether a member below a share is still exported with a rule of that share.
+func (s *state) membersAdmit(share *tarnv1.Share, rule *tarnv1.AccessRule) bool {
+	passesOn := share.GetTree() != nil || IsMember(share) && s.minVersion >= Version15
+	if s.minVersion < Version12 || !passesOn {
 		return false
 	}
 	unserved := func(r *tarnv1.Replica) bool {
 		return len(r.GetExportLocations()) == 0 || r.GetStatus() != tarnv1.Status_STATUS_AVAILABLE
 	}
-	return slices.ContainsFunc(s.MembersOf(group), func(m *tarnv1.Share) bool {
+	return slices.ContainsFunc(s.MembersBelow(share), func(m *tarnv1.Share) bool {
 		return !s.appliedEverywhere(m, rule, slices.DeleteFunc(s.ReplicasOfShare(m.GetId()), unserved))
 	})
 }

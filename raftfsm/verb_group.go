@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -28,6 +29,13 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 		next.Tree.Containers = c.GetContainers()
 		group = tx.saveShare(group, next)
 	}
+	if len(c.GetFound())+len(c.GetDeparted())+len(c.GetRenamed()) == 0 {
+		return tx.changeMembers(group, c)
+	}
+	return tx.reshape(group, func() *Error { return tx.changeMembers(group, c) })
+}
+
+func (tx *txn) changeMembers(group *tarnv1.Share, c *raftv1.ChangeGroup) *Error {
 	members := map[string]*tarnv1.Share{}
 	for _, m := range tx.s.MembersOf(group) {
 		members[m.GetId()] = m
@@ -47,9 +55,7 @@ func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
 			members[id] = tx.saveShare(m, next)
 		}
 	}
-	for _, d := range c.GetFound()[:min(len(c.GetFound()), max(0, MaxMembers-len(members)))] {
-		tx.count(tx.addMember(group, d))
-	}
+	tx.addMembers(group, c.GetFound()[:min(len(c.GetFound()), max(0, MaxMembers-len(members)))])
 	for _, wanted := range c.GetCopies() {
 		beside, _ := tx.s.Replica(wanted.GetBesideReplicaId())
 		tx.count(members[wanted.GetShareId()] != nil && beside.GetShareId() == group.GetId() && tx.addMemberCopy(members[wanted.GetShareId()], beside, wanted.GetReplicaId()))
@@ -70,20 +76,37 @@ func memberShareName(group *tarnv1.Share, member string) string {
 	return strings.ToValidUTF8(name[max(0, len(name)-maxName):], "")
 }
 
+// addMembers adopts datasets, parents first. One whose parent has settings and cannot join waits, since it would lack those.
+func (tx *txn) addMembers(group *tarnv1.Share, found []*tarnv1.TreeDataset) {
+	var refused []string
+	for _, d := range found {
+		waits := slices.ContainsFunc(refused, func(name string) bool { return isBelow(d.GetName(), name) })
+		joined := !waits && tx.addMember(group, d)
+		if tx.count(joined); !joined && d.GetSettings() != nil && tx.s.minVersion >= Version15 {
+			refused = append(refused, d.GetName())
+		}
+	}
+}
+
 // addMember adopts a dataset of the owner's tree in place. It reports whether that was possible.
 func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
 	owner, _ := tx.owner(group)
 	host, _ := tx.s.Host(owner.GetHostId())
 	s := tx.newMember(group, d)
-	r := &tarnv1.Replica{Id: derivedID(s.GetId(), owner.GetId()), Pool: owner.GetPool(), ManagedFrom: TreeRoot(owner) + "/" + d.GetName(), Keep: owner.GetKeep()}
+	above, _ := tx.owner(tx.s.Above(s))
+	r := &tarnv1.Replica{Id: derivedID(s.GetId(), owner.GetId()), Pool: owner.GetPool(), ManagedFrom: TreeRoot(owner) + "/" + d.GetName(), Keep: above.GetKeep()}
 	r.KeepsEarlier = owner.GetKeepsEarlier()
 	if d.GetName() == "" || tx.checkPlace(r, s, host) != nil {
 		return false
 	}
 	tx.storeNewShare(s, r, host)
-	tx.inheritFormerKeeps(r.GetId(), owner)
-	tx.returnPolicy(r.GetId(), group.GetFormerMemberPolicies()[d.GetName()])
+	tx.inheritFormerKeeps(r.GetId(), above)
 	tx.raiseAccess(s)
+	if tx.s.minVersion < Version15 {
+		tx.returnPolicy(r.GetId(), group.GetFormerMemberPolicies()[d.GetName()])
+	} else {
+		tx.returnSettings(s.GetId(), cmp.Or(d.GetSettings(), tx.takeFormerPolicy(s, r)))
+	}
 	return true
 }
 
@@ -97,22 +120,22 @@ func (tx *txn) newMember(group *tarnv1.Share, d *tarnv1.TreeDataset) *tarnv1.Sha
 	if !group.GetTree().GetOwnPaths() {
 		s.Path = d.GetPath()
 	}
-	if policy := group.GetFormerMemberPolicies()[d.GetName()].GetOfShare(); policy != "" {
+	if policy := group.GetFormerMemberPolicies()[d.GetName()].GetOfShare(); policy != "" && tx.s.minVersion < Version15 {
 		s.ExtraSpecs, s.OwnSpecKeys = map[string]string{extraspec.KeepKey: policy}, []string{extraspec.KeepKey}
 	}
-	followSpecs(s, group, d.GetEncrypted())
+	tx.followSpecs(s, group, d.GetEncrypted())
 	return s
 }
 
 func isEncrypted(s *tarnv1.Share) bool { return extraspec.Encrypted(s.GetExtraSpecs()) }
 
-// followSpecs gives a member the extra specs of its group, except for its own and those that tarn must not apply to
+// followSpecs gives a member the extra specs that it inherits, except for its own and those that tarn must not apply to
 // its dataset or that depend on it.
-func followSpecs(m, group *tarnv1.Share, encrypted bool) {
-	m.ExtraSpecs, m.ReplicationType, m.Rpo = specsBelow(group, m), group.GetReplicationType(), group.GetRpo()
+func (tx *txn) followSpecs(m, group *tarnv1.Share, encrypted bool) {
+	m.ExtraSpecs, m.ReplicationType, m.Rpo = tx.s.specsBelow(group, m), group.GetReplicationType(), group.GetRpo()
 	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
 	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && (!encrypted || IsBackup(group))
-	m.AccessRevision, m.ReadableUntil = max(m.GetAccessRevision(), group.GetAccessRevision()), group.GetReadableUntil()
+	m.AccessRevision, m.ReadableUntil = max(m.GetAccessRevision(), tx.s.Above(m).GetAccessRevision(), group.GetAccessRevision()), group.GetReadableUntil()
 	for _, key := range []string{extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey} {
 		delete(m.ExtraSpecs, key)
 	}

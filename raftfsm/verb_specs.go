@@ -78,7 +78,7 @@ func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err 
 		return nil, nil, err
 	}
 	if group, ok := tx.s.Share(old.GetGroupId()); ok && tx.s.changesOnlyOwnKeys(old, c) {
-		followSpecs(next, group, isEncrypted(old)) // a key that is reset gets the group's value, not the type's
+		tx.followSpecs(next, group, isEncrypted(old)) // a key that is reset gets the inherited value, not the type's
 	}
 	if err := tx.checkAnonymousChange(old, next); err != nil {
 		return nil, nil, err

@@ -144,10 +144,25 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 	if err := cmp.Or(tx.s.CheckMethod(method, "id", share), tx.checkTreeRevert(share, method)); err != nil {
 		return nil, err
 	}
-	record, err := v.apply(tx, args)
-	if err == nil && share.GetTree() != nil && tx.s.reachOf(method, share).members {
-		err = tx.spread(share, replica, args)
+	var record proto.Message
+	run := func() (err *Error) {
+		switch record, err = v.apply(tx, args); {
+		case err != nil:
+			return err
+		case share.GetTree() != nil && tx.s.reachOf(method, share).members:
+			return tx.spread(share, replica, args)
+		case IsMember(share) && tx.s.minVersion >= Version15:
+			return tx.spreadBelow(share, replica, args)
+		}
+		return nil
 	}
+	switch args.(type) {
+	case *raftv1.Activate, *raftv1.DeleteShare: // members may go, or get other names
+		group, _ := tx.s.Share(share.GetGroupId())
+		err := tx.reshape(group, run)
+		return record, err
+	}
+	err := run()
 	return record, err
 }
 

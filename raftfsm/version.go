@@ -57,7 +57,8 @@ const (
 	// It adds the rule keep:PREFIX. Members and their replicas keep retention policies of their own.
 	Version14 = 14
 	// Version15 is not released yet. It is the version of every new verb, and of every change to Apply.
-	// It adds comparisons of copies, and tarn:verify.
+	// It adds comparisons of copies, and tarn:verify. A member inherits from the member above it, and gets back the settings
+	// that its dataset has recorded. A restored share loses the rights that its datasets know to have ended.
 	Version15 = 15
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version15
@@ -75,7 +76,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		return CommandVersion
 	case cmd.GetSetCommandVersion() != nil:
 		return cmd.GetSetCommandVersion().GetVersion()
-	case specsOf(cmd)[extraspec.VerifyKey] != "": // an older leader would refuse each change of such a share
+	case specsOf(cmd)[extraspec.VerifyKey] != "" || extraspec.SkipsMembers(specsOf(cmd)): // an older leader would refuse each change of such a share
 		return Version15
 	}
 	return max(v.since, OldestVersion)
@@ -100,7 +101,10 @@ func (tx *txn) wording(now, before string) string {
 
 // setCommandVersion raises the cluster's command version; it never lowers it.
 func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) *Error {
-	tx.s.minVersion = max(tx.s.minVersion, c.GetVersion())
+	former := tx.s.minVersion
+	if tx.s.minVersion = max(former, c.GetVersion()); former < Version15 && tx.s.minVersion >= Version15 {
+		tx.keepMembersAsTheyAre()
+	}
 	tx.s.outcomeBytes = 0 // outcomeSize depends on the version
 	for kept := range tx.s.outcomes.all() {
 		tx.s.outcomeBytes += tx.s.outcomeSize(kept)

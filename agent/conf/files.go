@@ -19,6 +19,9 @@ func (c Config) RootDir() string {
 // HostIDFile, in the data directory, binds the directory to one host id.
 const HostIDFile = "host_id"
 
+// RevokedFile, in the data directory, lists the revoked identities that this host knows of.
+const RevokedFile = "revoked_identities"
+
 // NodesFile, in the data directory, caches the addresses of all control-plane nodes.
 const NodesFile = "control_nodes"
 

@@ -44,7 +44,7 @@ func WasMounted(d zfs.Dataset) bool {
 func Unmark(ctx context.Context, e Engine, d zfs.Dataset) error {
 	staying := []string{naming.MarkReplica, naming.Exclude, zfs.PropRecorded}
 	if inventory.KindOf(d) == inplace.Source { // it may be excluded from a tree that moves
-		staying = append(staying, zfs.PropSpared, naming.MarkDeferred)
+		staying = append(staying, zfs.PropSpared, naming.MarkDeferred, naming.MarkSettings)
 	}
 	marks := slices.DeleteFunc(slices.Sorted(maps.Keys(d.User)), func(name string) bool {
 		own := d.User[name].Source == zfs.SourceLocal || d.User[name].Source == zfs.SourceReceived

@@ -46,6 +46,10 @@ const (
 	MarkTree = "tarn:tree"
 	// MarkStays is the text of an asof.Journal, on each dataset of a share group.
 	MarkStays = "tarn:stays"
+	// MarkSettings is extraspec.OwnText of the share's own settings. It stays on a dataset that leaves its group.
+	MarkSettings = "tarn:settings"
+	// MarkBackupSettings takes its place in a backup, whose source may be a former member of another group.
+	MarkBackupSettings = "tarn:backup-settings"
 )
 
 // Marks of a dataset that root on an off-site host has offered.
@@ -103,3 +107,11 @@ const (
 	// ReleasedPrefix precedes the replica's ID in MarkReplica once the former properties are restored.
 	ReleasedPrefix = "released."
 )
+
+// SettingsMark returns the mark with the settings of a backup, or of another share.
+func SettingsMark(backup bool) string {
+	if backup {
+		return MarkBackupSettings
+	}
+	return MarkSettings
+}

@@ -16,6 +16,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/internal/asof"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -146,6 +147,7 @@ func (c Copy) Message(q *tarnv1.CopiesQuestion, hold time.Duration) *tarnv1.Stor
 		NewestAt: timestamppb.New(c.States[len(c.States)-1-c.repeats].Creation),
 		Keep:     c.entry.policy(), Recorded: c.Source(), GroupId: c.Group(), OldestAt: timestamppb.New(c.States[0].Creation),
 		Stays: c.journal().Message(), DivergentReason: inventory.CopyOf(c.Dataset).GetReason(), DivergentAt: inventory.CopyOf(c.Dataset).GetCreatedAt(),
+		Settings: extraspec.ParseOwn(c.Local(naming.MarkSettings)),
 	}
 	if q.GetAt() != nil {
 		m.AtTime = goalOf(c.StateFor(asof.Query{At: q.GetAt().AsTime(), Consistent: q.GetConsistent()}))

@@ -183,6 +183,9 @@ func (w *Worker) giveBack(ctx context.Context) error {
 	if err == nil && datasethome.WasMounted(d) {
 		err = w.home().Mount(ctx, d.Name)
 	}
+	if err == nil {
+		d, err = w.leaveSettings(ctx, d)
+	}
 	if err != nil {
 		return err
 	}

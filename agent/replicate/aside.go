@@ -188,7 +188,7 @@ func (w *Worker) withSuccessorProps(ctx context.Context, former zfs.Dataset, clo
 	// for giving it back.
 	for _, mark := range []string{
 		naming.MarkPeers, naming.MarkFlags, naming.MarkFrom, naming.MarkWas, naming.MarkReceived, naming.MarkEarlier, naming.MarkIgnoreWas,
-		naming.MarkStays, naming.MarkTaken, naming.MarkBlocks, naming.MarkCompared,
+		naming.MarkStays, naming.MarkTaken, naming.MarkBlocks, naming.MarkCompared, naming.MarkSettings,
 	} {
 		if value := former.Local(mark); value != "" {
 			props[mark] = value

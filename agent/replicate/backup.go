@@ -73,7 +73,7 @@ func sourceRules(s *state) []rule {
 		may(s.source.keyDue, do(doReadKey)),
 		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.unadopted(), do(doAdoptSnaps)),
-		may(s.staysMark(*f.ds) != "", do(doNote)),
+		may(len(s.unnoted()) > 0, do(doNote)),
 		may(s.hasRemovedSnapshot(), do(doRetire)),
 	)
 }

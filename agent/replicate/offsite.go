@@ -15,10 +15,13 @@ func (s *state) inRecovery() bool { return lacksSource(s.a) }
 
 func lacksSource(a *tarnv1.Assignment) bool { return a.GetOffsite() != nil && a.GetSource() == nil }
 
-// unnoted returns the marks that a replica has yet to set: its stays, and for a secondary its proof, the newest moment of its group
-// and, during a recovery, up to where its states have to stay.
+// unnoted returns the marks that a replica has yet to set: its stays and settings, and for a secondary its proof, the newest
+// moment of its group and, during a recovery, up to where its states have to stay.
 func (s *state) unnoted() map[string]string {
 	marks := s.withStays(map[string]string{}, *s.f.ds)
+	if text := s.settingsMark(*s.f.ds); text != "" {
+		marks[s.settingsName()] = text
+	}
 	if !s.following() {
 		return marks
 	}

@@ -57,6 +57,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		w.describe(r)
 		w.describeKey(r)
 		w.describeProof(r)
+		w.describeSettings(r)
 	}
 	if w.s.revertErr != nil {
 		r.RefusedRevertEpoch = a.GetEpoch()

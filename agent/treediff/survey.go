@@ -14,6 +14,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -262,7 +263,10 @@ func (s *surveyor) visitNew(d zfs.Dataset, name string) {
 		if s.Backup {
 			d.Mountpoint = "" // its copy has none
 		}
-		s.out.Found = append(s.out.Found, &tarnv1.TreeDataset{Name: name, Path: d.Mountpoint, Encrypted: d.Encrypted && !s.usesPoolKey(d)})
+		s.out.Found = append(s.out.Found, &tarnv1.TreeDataset{
+			Name: name, Path: d.Mountpoint, Encrypted: d.Encrypted && !s.usesPoolKey(d),
+			Settings: extraspec.ParseOwn(d.Local(naming.SettingsMark(s.Backup))),
+		})
 	}
 	if d.Origin != "" {
 		s.out.CloneCount, s.out.CloneBytes = s.out.GetCloneCount()+1, s.out.GetCloneBytes()+d.Referenced

@@ -236,7 +236,7 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 func memberPolicies(v *raftfsm.View, group *tarnv1.Share, r *tarnv1.Replica) (all []*tarnv1.MemberPolicy) {
 	for _, m := range v.MembersOf(group) {
 		beside := v.Beside(m, r)
-		if apart := raftfsm.KeepsApart(beside, r); apart || beside != nil && beside.GetKeep() == "" && raftfsm.HasOwnPolicy(m) {
+		if apart := raftfsm.KeepsApart(beside, v.BesideAbove(m, r)); apart || beside != nil && beside.GetKeep() == "" && raftfsm.HasOwnPolicy(m) {
 			all = append(all, &tarnv1.MemberPolicy{
 				Name: m.GetName(), Keep: extraspec.KeepText(m, beside), OfReplica: apart,
 			})

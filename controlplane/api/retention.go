@@ -106,9 +106,9 @@ func escapesTrial(v *raftfsm.View, req *tarnv1.GetShareRetentionRequest, member 
 	case req.Keep == nil:
 		return false
 	case req.GetOfShare():
-		return raftfsm.HasOwnPolicy(member)
+		return !v.HasGroupsPolicy(member)
 	}
-	return raftfsm.KeepsApart(v.Beside(member, r), r)
+	return v.KeepsApartBelow(member, r)
 }
 
 // previewRetention asks the host of one replica for a dry run of retention.

@@ -103,8 +103,8 @@ type specsPlan struct {
 
 func planSpecs(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.SetShareSpecsRequest) *specsPlan {
 	kind, _ := v.ShareType(share.GetShareTypeId())
-	if group, ok := v.Share(share.GetGroupId()); ok && raftfsm.IsMember(share) && !req.GetFollowType() {
-		kind = &tarnv1.ShareType{ExtraSpecs: group.GetExtraSpecs()} // a key that is reset gets the group's value
+	if raftfsm.IsMember(share) && !req.GetFollowType() {
+		kind = &tarnv1.ShareType{ExtraSpecs: v.InheritedSpecs(share)} // a key that is reset gets that value
 	}
 	specs, own := wantedSpecs(share, kind, req)
 	p := &specsPlan{report: &tarnv1.ShareSpecsChange{

@@ -30,6 +30,7 @@ type facts struct {
 	// snapshots of the share, oldest first.
 	snapshots []*tarnv1.Snapshot
 	rules     []*tarnv1.AccessRule
+	own       *tarnv1.OwnSettings
 	// guests are replicas of other shares that are being made from a snapshot of this one.
 	guests []*tarnv1.Replica
 	clone  *tarnv1.CloneSource
@@ -116,6 +117,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		Pins:             r.GetPins(),
 	}
 	f.fillProof(a, r)
+	f.fillSettings(a, r)
 	if raftfsm.IsSource(f.share, r) {
 		a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
 	} else if raftfsm.IsBackup(f.share) {

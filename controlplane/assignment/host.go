@@ -5,7 +5,6 @@ import (
 	"path"
 	"slices"
 
-	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -85,7 +84,8 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 	f := &facts{
 		view: view, share: share, replicas: view.ReplicasOfShare(share.GetId()), host: view.Host,
 		snapshots: slices.SortedFunc(view.SnapshotsOfShare(share.GetId()), older),
-		rules:     slices.SortedFunc(view.AccessRulesOfShare(share.GetId()), ruleOrder),
+		rules:     view.RulesInForce(share),
+		own:       view.OwnSettings(share),
 		clone:     cloneSource(view, share),
 		instance: func(replicaID, snapshotID string) *tarnv1.SnapshotInstance {
 			i, _ := view.InstanceOn(snapshotID, replicaID)
@@ -96,7 +96,6 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 		f.replicas[i] = view.WithDiscardedKeeps(r)
 	}
 	if raftfsm.IsMember(share) {
-		f.rules = append(f.rules, groupRules(view, share, f.rules)...)
 		f.group, _ = view.Share(share.GetGroupId())
 	}
 	if a := cmp.Or(f.group, share).GetServiceAddress(); a != nil {
@@ -111,24 +110,12 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 	return f
 }
 
-// groupRules returns the access rules of a member's group, except for the clients that its own rules name.
-func groupRules(view *raftfsm.View, member *tarnv1.Share, own []*tarnv1.AccessRule) []*tarnv1.AccessRule {
-	if !extraspec.InheritsRules(member.GetExtraSpecs()) {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Collect(view.AccessRulesOfShare(member.GetGroupId())), func(rule *tarnv1.AccessRule) bool {
-		return slices.ContainsFunc(own, func(o *tarnv1.AccessRule) bool { return !o.GetDenied() && o.GetAccessTo() == rule.GetAccessTo() })
-	})
-}
-
 func older(a, b *tarnv1.Snapshot) int {
 	if c := a.GetCreatedAt().AsTime().Compare(b.GetCreatedAt().AsTime()); c != 0 {
 		return c
 	}
 	return cmp.Compare(a.GetId(), b.GetId())
 }
-
-func ruleOrder(a, b *tarnv1.AccessRule) int { return cmp.Compare(a.GetId(), b.GetId()) }
 
 // isBeingCloned reports whether r is the first replica of a cloned share and has never served. It does
 // not require the status creating_from_snapshot: a replica that failed or was manually reset must

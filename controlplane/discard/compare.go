@@ -123,7 +123,8 @@ func isStricter(key string, specs, others map[string]string) bool {
 	case extraspec.SquashKey:
 		return extraspec.Squash(specs) > extraspec.Squash(others)
 	case extraspec.InheritRulesKey:
-		return !extraspec.InheritsRules(specs) && extraspec.InheritsRules(others)
+		decided := extraspec.Truth(specs[key]) && others[key] == extraspec.InheritUndecided
+		return decided || !extraspec.InheritsRules(specs) && extraspec.InheritsRules(others)
 	}
 	return false
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -84,25 +83,12 @@ func sortReadOnlyRules(v *raftfsm.View, log *tarnv1.DiscardedLog) (limits []repe
 
 // isWithinWritable reports whether an rw rule that outlasts the denials of log admits all clients of rule to s.
 func isWithinWritable(v *raftfsm.View, s *tarnv1.Share, rule *tarnv1.AccessRule, log *tarnv1.DiscardedLog) bool {
-	rules := slices.Collect(v.AccessRulesOfShare(s.GetId()))
-	if raftfsm.IsMember(s) && extraspec.InheritsRules(s.GetExtraSpecs()) {
-		rules = slices.AppendSeq(rules, v.AccessRulesOfShare(s.GetGroupId()))
-	}
-	inner := clientsOf(rule)
-	return slices.ContainsFunc(rules, func(r *tarnv1.AccessRule) bool {
-		outer := clientsOf(r)
-		return !r.GetDenied() && !isReadOnly(r) && outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr()) &&
+	inner := extraspec.Clients(rule.GetAccessTo())
+	return slices.ContainsFunc(v.RulesInForce(s), func(r *tarnv1.AccessRule) bool {
+		outer := extraspec.Clients(r.GetAccessTo())
+		return !isReadOnly(r) && outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr()) &&
 			!slices.Contains(log.GetDeniedRuleIds(), r.GetId())
 	})
-}
-
-// clientsOf returns the prefix of a rule. That of an invalid rule contains nothing.
-func clientsOf(r *tarnv1.AccessRule) netip.Prefix {
-	if addr, err := netip.ParseAddr(r.GetAccessTo()); err == nil {
-		return netip.PrefixFrom(addr, addr.BitLen())
-	}
-	prefix, _ := netip.ParsePrefix(r.GetAccessTo())
-	return prefix
 }
 
 func repeatCredentials(v *raftfsm.View, log *tarnv1.DiscardedLog) (all []repetition) {

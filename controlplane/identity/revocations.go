@@ -69,6 +69,13 @@ func (r *Revocations) Digest() []byte {
 	return r.digest
 }
 
+// IDs returns the revoked identities, sorted.
+func (r *Revocations) IDs() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Sorted(maps.Keys(r.ids))
+}
+
 // Check returns an error that wraps ErrRevoked if the identity was revoked, else nil.
 func (r *Revocations) Check(id string) error {
 	r.mu.Lock()

@@ -86,6 +86,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ZFS_UNSAFE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FOREIGN_EXPORT, warning, AnyAlert, "Foreign export"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_UNDECIDED, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_BIND_MOUNT_LOST, warning, AnyAlert, "Lost bind mount"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FILES_HIDDEN, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FENCE_DEGRADED, warning, "TarnFenceDegraded", "TarnFenceDegraded"},

@@ -294,6 +294,7 @@ func (t *tally) checkMember(s *tarnv1.Share) {
 	copyWorstLags(t.out, whole)
 	replicas := t.View.ReplicasOfShare(s.GetId())
 	t.checkShareStatus(s)
+	t.checkUndecided(s)
 	t.checkLosses(s)
 	t.checkCopies(s, replicas)
 	for _, r := range replicas {

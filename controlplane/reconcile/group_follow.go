@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -79,7 +80,9 @@ func (r *round) changeMembers(group *shareFacts, members []*tarnv1.Share, survey
 	}
 	for _, d := range survey.GetFound() {
 		if !names[d.GetName()] && len(members) < raftfsm.MaxMembers {
-			c.Found = append(c.Found, d)
+			checked := proto.CloneOf(d)
+			checked.Settings = extraspec.ValidOwn(d.GetSettings())
+			c.Found = append(c.Found, checked)
 		}
 	}
 }

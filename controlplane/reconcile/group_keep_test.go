@@ -70,8 +70,7 @@ func TestMemberThatReturnsHasItsOwnPolicyAgain(t *testing.T) {
 	w.must(specsCommand(w.group(), map[string]string{extraspec.KeepKey: "30d:1d"}))
 	w.keepOn(w.member(0), "a", "3d:1d")
 	former := w.member(0).GetId()
-	w.must(&raftv1.Command{Verb: &raftv1.Command_ChangeGroup{ChangeGroup: &raftv1.ChangeGroup{GroupId: "s", Epoch: 1, Departed: []string{former}}}})
-	w.run(time.Minute)
+	w.hosts["a"].recorded = map[string]*tarnv1.OwnSettings{simRoot + "/m": w.dismiss("m")}
 	w.hosts["a"].fresh = []string{simRoot + "/m"}
 	w.run(time.Minute)
 	members := w.fsm.View().MembersOf(w.group())

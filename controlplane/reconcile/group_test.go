@@ -112,7 +112,7 @@ func (h *simHost) survey(op string) *tarnv1.TreeSurvey {
 	}
 	for _, d := range slices.Sorted(slices.Values(h.fresh)) {
 		if !taken[d] {
-			out.Found = append(out.Found, &tarnv1.TreeDataset{Name: strings.TrimPrefix(d, simRoot+"/"), Path: h.pathOf(d)})
+			out.Found = append(out.Found, &tarnv1.TreeDataset{Name: strings.TrimPrefix(d, simRoot+"/"), Path: h.pathOf(d), Settings: h.recorded[d]})
 		}
 	}
 	return out

@@ -21,10 +21,12 @@ const foundGiB = 7
 
 // simHost is a storage host that follows its assignments.
 type simHost struct {
-	w       *world
-	id      string
-	session string
-	seq     uint64
+	// recorded has the settings of datasets: by replica, or by name for those that have none.
+	recorded map[string]*tarnv1.OwnSettings
+	w        *world
+	id       string
+	session  string
+	seq      uint64
 	// cut off from the control plane and from other hosts; clients still reach it.
 	cut bool
 	// awaitsTurn: its reports leave its replicas out.
@@ -236,6 +238,9 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	h.describe(a, r, out)
 	h.confirm(a, out)
 	h.followTree(a, r, out)
+	if out.SettingsRevision = h.recorded[a.GetReplicaId()].GetRevision(); a.GetSettings() == nil {
+		out.Settings = h.recorded[a.GetReplicaId()]
+	}
 	proto.Merge(out, h.adds)
 	return out
 }

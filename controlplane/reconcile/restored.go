@@ -44,7 +44,7 @@ func reportedEpoch(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (epochRepo
 // concurrent takeovers, because epochs are committed before hosts learn of them. During a promotion
 // the next epoch counts as known, since both sides use it as their floor.
 func (r *round) settleRestored(s *shareFacts) {
-	if s.fencing == nil {
+	if s.fencing == nil || r.withdrawRights(s) {
 		return
 	}
 	var newest *epochReport
@@ -54,7 +54,7 @@ func (r *round) settleRestored(s *shareFacts) {
 		if !ok {
 			continue
 		}
-		if slices.Contains(s.fencing.GetUnheardReplicaIds(), rep.GetId()) && r.allHostsReported() {
+		if slices.Contains(s.fencing.GetUnheardReplicaIds(), rep.GetId()) && r.allHostsReported() && !r.awaitsAbove(s, rep) {
 			heard = append(heard, rep.GetId())
 		}
 		if newest == nil || s.newer(&said, newest) {

@@ -204,6 +204,13 @@ func (r *planner) found(item *Item, c *tarnv1.StoredCopy, newID func() string) *
 	if own := validKeep(label.GetExtraSpecs()[extraspec.KeepKey]); own != "" && label.GetMemberName() != "" {
 		f.Share.ExtraSpecs[extraspec.KeepKey] = own
 	}
+	own := extraspec.ValidOwn(c.GetSettings())
+	if isMemberCopy(c) == (label.GetMemberName() != "") { // a member's do not fit the top of a tree
+		f.Settings = own
+	}
+	if item.fresh && isMemberCopy(c) && !item.IsBackup() {
+		f.Share.RecoveredSettings = own
+	}
 	// A copy goes on while it is lent. Only an off-site host is sure to keep its present state until that is sent.
 	if f.Source.Keep = validKeep(c.GetKeep()); !r.eachGoesOn(item) && len(item.copies) > 1 && (r.From.GetOffsite() || isAhead(c)) {
 		f.Goal = c.GetAtMoment()

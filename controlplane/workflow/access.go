@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 
@@ -53,6 +54,15 @@ func hasClients(a *tarnv1.ClientAccess) bool { return len(a.GetAllow())+len(a.Ge
 // namesClients reports whether an entry decides on the clients of its dataset.
 func namesClients(a *tarnv1.ClientAccess) bool { return hasClients(a) || a.GetNoClients() }
 
+// line returns the datasets from the one below the top down to a member. It is empty for other names.
+func (w wantedAccess) line(dataset string) (names []string) {
+	for name := dataset; strings.HasPrefix(name, w.root+"/"); name = path.Dir(name) {
+		names = append(names, name)
+	}
+	slices.Reverse(names)
+	return names
+}
+
 // clientsOf returns the entry with the clients of a dataset, which may be nil.
 func (w wantedAccess) clientsOf(dataset string) *tarnv1.ClientAccess {
 	switch {
@@ -60,8 +70,19 @@ func (w wantedAccess) clientsOf(dataset string) *tarnv1.ClientAccess {
 		return w.named[dataset]
 	case namesClients(w.named[w.root]):
 		return nil
+	case len(w.line(dataset)) > 0:
+		return w.clientsOf(path.Dir(dataset))
 	}
 	return w.all
+}
+
+// mappingSpecs returns the extra specs that decide as which users the clients of a dataset act.
+func (w wantedAccess) mappingSpecs(dataset string) map[string]string {
+	specs := w.groupSpecs()
+	for _, name := range w.line(dataset) {
+		maps.Copy(specs, specsOf(w.named[name]))
+	}
+	return specs
 }
 
 // groupSpecs returns the extra specs of the top dataset's share, which its members follow.

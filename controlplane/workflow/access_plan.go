@@ -42,8 +42,39 @@ func (c accessComparison) plan() *tarnv1.AccessPlan {
 	if out.Unsupported = before.unsupported(datasets); len(out.GetUnsupported()) == 0 {
 		ofType := c.mappingWith(nil)
 		out.Keep = before.keep(c.wanted.root, datasets, mapping{ofType.GetSquash(), fmt.Sprint(ofType.GetAnonuid()), fmt.Sprint(ofType.GetAnongid())})
+		out.Keep = c.againstInheritance(out.GetKeep(), datasets)
 	}
 	return out
+}
+
+// againstInheritance completes entries that name only what differs from the top dataset. A dataset would inherit the entry
+// of one above it, so it gets the values of the top one by name.
+func (c accessComparison) againstInheritance(entries []*tarnv1.ClientAccess, datasets []string) []*tarnv1.ClientAccess {
+	if len(entries) == 0 {
+		return nil
+	}
+	w := accessOf(&tarnv1.ReplicateDatasetRequest{Dataset: c.wanted.root, Recursive: true, Access: entries})
+	top := c.mappingWith(w.groupSpecs())
+	for _, name := range slices.Sorted(slices.Values(datasets)) {
+		own := cmp.Or(w.named[name], &tarnv1.ClientAccess{Dataset: name})
+		if inherited := w.clientsOf(name); inherited != nil && inherited != w.all && inherited != own {
+			own.Allow, own.AllowRo, own.NoClients = w.all.GetAllow(), w.all.GetAllowRo(), !hasClients(w.all)
+		}
+		gets := c.mappingWith(w.mappingSpecs(name))
+		if own.GetSquash() == "" && gets.GetSquash() != top.GetSquash() {
+			own.Squash = top.GetSquash()
+		}
+		if own.GetAnonuid() == "" && gets.GetAnonuid() != top.GetAnonuid() {
+			own.Anonuid = fmt.Sprint(top.GetAnonuid())
+		}
+		if own.GetAnongid() == "" && gets.GetAnongid() != top.GetAnongid() {
+			own.Anongid = fmt.Sprint(top.GetAnongid())
+		}
+		if w.named[name] == nil && (namesClients(own) || len(specsOf(own)) > 0) {
+			w.named[name] = own
+		}
+	}
+	return w.entries()
 }
 
 // isOwnProperty reports whether an export comes from sharenfs or sharesmb of a dataset in the tree.
@@ -107,10 +138,8 @@ func sameAccess(before map[netip.Prefix]*tarnv1.ClientGrant, after []*tarnv1.Cli
 
 // grants returns the access that a dataset gets; for "", one that joins later.
 func (c accessComparison) grants(dataset string) (all []*tarnv1.ClientGrant) {
-	specs := c.wanted.groupSpecs()
-	maps.Copy(specs, c.wanted.ownSpecs(dataset))
-	clients := c.wanted.clientsOf(dataset)
-	if clients == c.wanted.all && dataset != c.wanted.root && !extraspec.InheritsRules(c.ofType) {
+	specs, clients := c.wanted.mappingSpecs(dataset), c.wanted.clientsOf(dataset)
+	if !namesClients(c.wanted.named[dataset]) && dataset != c.wanted.root && !extraspec.InheritsRules(c.ofType) {
 		return nil
 	}
 	for i, client := range slices.Concat(clients.GetAllow(), clients.GetAllowRo()) {

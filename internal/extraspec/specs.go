@@ -226,7 +226,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		SquashKey:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
 		AnonUIDKey:         checkID,
 		AnonGIDKey:         checkID,
-		InheritRulesKey:    boolInto(new(bool)),
+		InheritRulesKey:    checkInherit,
 		OwnerKey:           func(v string) (err error) { s.Owner, err = parseID(v); return err },
 		GroupKey:           func(v string) (err error) { s.Group, err = parseID(v); return err },
 		ModeKey:            func(v string) (err error) { s.Mode, err = parseMode(v); return err },

@@ -277,7 +277,8 @@ func (v *server) certificateEnds(other *server) {
 
 // restore goes back to a backup that lacks a share, and takes that one in again with its copy.
 func (s *site) restore(s1, s2 *server) {
-	const backup = "$(ls /var/lib/tarn/backups/*.backup | head -1)"
+	const backup = "$(ls /var/lib/tarn/backups/*.backup | tail -1)"
+	s1.sh(`tarn operator snapshot inspect "` + backup + `"`) // setup has saved one
 	s1.sh("systemctl start tarn-backup.service; tarn share create late --size 1 --zone s2 --wait; tarn replica create late --wait; tarn replica promote late/s1 --wait")
 	s1.until("cd /tank/tarn/$(tarn -q replica show late/s1) && echo late >f")
 	late, copied := strings.TrimSpace(s1.sh("tarn -q replica show late/s1")), strings.TrimSpace(s1.sh("tarn -q replica show late/s2"))

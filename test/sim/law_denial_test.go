@@ -14,7 +14,7 @@ import (
 // denials has the access rules by their clients. No client is allowed twice.
 type denials struct {
 	allowed, denied map[string]allowance
-	// closed is the dataset of a member that was to have no clients.
+	// closed is the dataset of a member that was to have no clients, like those below it.
 	closed string
 }
 
@@ -28,6 +28,10 @@ const groupsClient = "198.51.100.200"
 
 func newDenials() denials {
 	return denials{map[string]allowance{}, map[string]allowance{}, ""}
+}
+
+func (d denials) isClosed(dataset string) bool {
+	return d.closed != "" && strings.HasPrefix(dataset+"/", d.closed+"/")
 }
 
 func (d denials) deny(client string) {
@@ -68,7 +72,7 @@ func (o *oracle) checkClients() {
 		}
 		for client, rule := range o.denials.allowed {
 			stored, _ := o.log.AccessRule(rule.GetId())
-			applies := stored.GetShareId() == o.groupOf(m.share) && !stored.GetDenied() && m.dataset != o.denials.closed
+			applies := stored.GetShareId() == o.groupOf(m.share) && !stored.GetDenied() && !o.denials.isClosed(m.dataset)
 			if applies && o.service.hasHeard(m.machine, rule.at) && !m.machine.host.any() && !strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(isServed, "%s serves %s, and does not admit %s", m.machine.name, o.nameOf(m.share), client)
 			}
@@ -87,7 +91,7 @@ func exportTime(group *tarnv1.Share) time.Duration {
 // checkClosedMember demands that a member without clients is at no moment exported to those of its group.
 func (o *oracle) checkClosedMember() {
 	for _, m := range o.mounts {
-		if m.dataset == o.denials.closed && strings.Contains(m.machine.host.clientsOf(m.path), groupsClient) {
+		if o.denials.isClosed(m.dataset) && strings.Contains(m.machine.host.clientsOf(m.path), groupsClient) {
 			o.w.broken(deniedStaysOut, "the group's client reads %s on %s", m.dataset, m.machine.name)
 		}
 	}

@@ -140,6 +140,23 @@ func TestMountedCopyOfATreeFollowsARenameAndTakesOver(t *testing.T) {
 	`)
 }
 
+func TestNewDatasetBelowAClosedMemberIsClosed(t *testing.T) {
+	replay(t, 1, cluster{Shape: oneServer, Hosts: 2}, `
+		0s tree-with-closed-member a s1 s2 manual
+		0s calm
+		0s zfs-create a/m/p
+	`)
+}
+
+func TestClosedMemberThatReturnsIsClosed(t *testing.T) {
+	replay(t, 1, cluster{Shape: oneServer, Hosts: 2}, `
+		0s tree-with-closed-member a s1 s2 manual
+		0s calm
+		0s zfs-exclude a/m on
+		40s zfs-exclude a/m off
+	`)
+}
+
 func TestMemberWithoutClientsStaysClosed(t *testing.T) {
 	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 		0s tree-with-closed-member a s1 s2 manual

@@ -25,6 +25,7 @@ var treeEvents = []event{
 	{"zfs-rename", 8, chooser.datasetAndNewName, (*world).zfsRename},
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
 	{"tree-with-closed-member", 0, nil, (*world).createTreeWithClosedMember},
+	{"zfs-exclude", 0, nil, (*world).zfsExclude},
 	{"one-instant", 0, nil, (*world).askForOneInstant},
 	{"tree-again", 0, nil, (*world).replicateTreeAgain},
 	{"backup", 0, nil, (*world).createBackup},
@@ -158,6 +159,17 @@ func (w *world) changeTree(dataset string, command func(context.Context, *memzfs
 
 func (w *world) zfsCreate(args []string) error {
 	return w.changeTree(args[0], func(_ context.Context, pool *memzfs.Host) error { return createDataset(pool, args[0]) })
+}
+
+// zfsExclude takes a dataset, and the value of its tarn:exclude.
+func (w *world) zfsExclude(args []string) error {
+	return w.changeTree(args[0], func(ctx context.Context, pool *memzfs.Host) error {
+		for _, d := range pool.PeekTree(poolName + "/" + args[0]) {
+			w.oracle.ledgerOf(d.Local("tarn:share")).destroyed = time.Now()
+			delete(w.oracle.history.wereActive, d.Local("tarn:replica"))
+		}
+		return pool.Set(ctx, poolName+"/"+args[0], map[string]string{"tarn:exclude": args[1]})
+	})
 }
 
 func (w *world) zfsRename(args []string) error {

@@ -53,6 +53,9 @@ func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 		if err := a.restoreAgent(ctx, d); err != nil {
 			return err
 		}
+		if err := a.repeatRevocations(ctx, d); err != nil {
+			return err
+		}
 	}
 	i, err := a.invite(ctx, invitee{})
 	if err != nil {

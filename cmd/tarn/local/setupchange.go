@@ -95,6 +95,9 @@ func (c *SetupCmd) rejoin(ctx context.Context, a *App, i install.Invitation) err
 	if d.agent != nil {
 		steps = append(steps, a.startAgent())
 	}
+	if d.agent != nil && d.node != nil {
+		steps = append(steps, step{"repeat the revocations that this server knows", func(ctx context.Context) error { return a.repeatRevocations(ctx, d) }})
+	}
 	return c.runStepsAndDoctor(ctx, a, steps)
 }
 

@@ -77,6 +77,9 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 	if s.Gossip {
 		all = append(all, awaitRing())
 	}
+	if s.Node {
+		all = append(all, step{"save a first control-plane backup", func(ctx context.Context) error { return install.Systemctl(ctx, "start", "tarn-backup.service") }})
+	}
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
 }
 

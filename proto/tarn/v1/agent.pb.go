@@ -837,8 +837,12 @@ type Assignment struct {
 	// For a copy: Replica.verify_ordered_at, and the period of tarn:verify, which is unset for off.
 	VerifyOrderedAt *timestamppb.Timestamp `protobuf:"bytes,810,opt,name=verify_ordered_at,json=verifyOrderedAt,proto3" json:"verify_ordered_at,omitempty"`
 	VerifyPeriod    *durationpb.Duration   `protobuf:"bytes,811,opt,name=verify_period,json=verifyPeriod,proto3" json:"verify_period,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// What the dataset is to record. Unset while the share is unsettled. With ROLE_RELEASING: what stays on the dataset.
+	Settings *OwnSettings `protobuf:"bytes,830,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The control plane was restored, and has not heard this replica yet. So the rules in exports may be outdated.
+	Unheard       bool `protobuf:"varint,831,opt,name=unheard,proto3" json:"unheard,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Assignment) Reset() {
@@ -1331,6 +1335,20 @@ func (x *Assignment) GetVerifyPeriod() *durationpb.Duration {
 		return x.VerifyPeriod
 	}
 	return nil
+}
+
+func (x *Assignment) GetSettings() *OwnSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *Assignment) GetUnheard() bool {
+	if x != nil {
+		return x.Unheard
+	}
+	return false
 }
 
 // Inheritance makes a replica keep all snapshots of other tools, and those that its fields describe.
@@ -4303,11 +4321,14 @@ type ReplicaReport struct {
 	// Set if the last word of the source's host was that it stops.
 	SourceStop *CleanStop `protobuf:"bytes,570,opt,name=source_stop,json=sourceStop,proto3" json:"source_stop,omitempty"`
 	// Rejoined may yet become true: in this epoch a former owner has not pulled, or the root of a tree has not been surveyed.
-	Unsurveyed    bool                `protobuf:"varint,571,opt,name=unsurveyed,proto3" json:"unsurveyed,omitempty"`
-	Comparison    *Comparison         `protobuf:"bytes,810,opt,name=comparison,proto3" json:"comparison,omitempty"`
-	Comparing     *ComparisonProgress `protobuf:"bytes,811,opt,name=comparing,proto3" json:"comparing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unsurveyed bool                `protobuf:"varint,571,opt,name=unsurveyed,proto3" json:"unsurveyed,omitempty"`
+	Comparison *Comparison         `protobuf:"bytes,810,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Comparing  *ComparisonProgress `protobuf:"bytes,811,opt,name=comparing,proto3" json:"comparing,omitempty"`
+	// The revision of the settings that the dataset has recorded, and those settings if the assignment has none.
+	SettingsRevision uint64       `protobuf:"varint,830,opt,name=settings_revision,json=settingsRevision,proto3" json:"settings_revision,omitempty"`
+	Settings         *OwnSettings `protobuf:"bytes,831,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReplicaReport) Reset() {
@@ -4742,6 +4763,20 @@ func (x *ReplicaReport) GetComparison() *Comparison {
 func (x *ReplicaReport) GetComparing() *ComparisonProgress {
 	if x != nil {
 		return x.Comparing
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetSettingsRevision() uint64 {
+	if x != nil {
+		return x.SettingsRevision
+	}
+	return 0
+}
+
+func (x *ReplicaReport) GetSettings() *OwnSettings {
+	if x != nil {
+		return x.Settings
 	}
 	return nil
 }
@@ -6315,7 +6350,8 @@ type StoredCopy struct {
 	DivergentReason DivergentReason        `protobuf:"varint,451,opt,name=divergent_reason,json=divergentReason,proto3,enum=tarn.v1.DivergentReason" json:"divergent_reason,omitempty"`
 	DivergentAt     *timestamppb.Timestamp `protobuf:"bytes,452,opt,name=divergent_at,json=divergentAt,proto3" json:"divergent_at,omitempty"`
 	// It is encrypted with a key that it inherits on its host.
-	InheritsKey   bool `protobuf:"varint,540,opt,name=inherits_key,json=inheritsKey,proto3" json:"inherits_key,omitempty"`
+	InheritsKey   bool         `protobuf:"varint,540,opt,name=inherits_key,json=inheritsKey,proto3" json:"inherits_key,omitempty"`
+	Settings      *OwnSettings `protobuf:"bytes,830,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6539,6 +6575,13 @@ func (x *StoredCopy) GetInheritsKey() bool {
 	return false
 }
 
+func (x *StoredCopy) GetSettings() *OwnSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // PledgeTerms are Fencing.pledging as the owner needs it.
 type PledgeTerms struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -6760,7 +6803,7 @@ var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x14tarn/v1/gossip.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"]\n" +
+	"\x13tarn/v1/agent.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x14tarn/v1/gossip.proto\x1a\x16tarn/v1/settings.proto\x1a\x13tarn/v1/types.proto\x1a\x12tarn/v1/ways.proto\"]\n" +
 	"\fLeaveRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
@@ -6795,7 +6838,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xbb\x14\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x89\x15\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6876,7 +6919,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"oneInstant\x12\x1a\n" +
 	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\x12G\n" +
 	"\x11verify_ordered_at\x18\xaa\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x0fverifyOrderedAt\x12?\n" +
-	"\rverify_period\x18\xab\x06 \x01(\v2\x19.google.protobuf.DurationR\fverifyPeriod\"e\n" +
+	"\rverify_period\x18\xab\x06 \x01(\v2\x19.google.protobuf.DurationR\fverifyPeriod\x121\n" +
+	"\bsettings\x18\xbe\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\bsettings\x12\x19\n" +
+	"\aunheard\x18\xbf\x06 \x01(\bR\aunheard\"e\n" +
 	"\vInheritance\x12/\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04upTo\x12%\n" +
 	"\x06copies\x18\x02 \x03(\v2\r.tarn.v1.PeerR\x06copies\"c\n" +
@@ -7125,7 +7170,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xb2\x13\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x93\x14\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -7200,7 +7245,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"comparison\x18\xaa\x06 \x01(\v2\x13.tarn.v1.ComparisonR\n" +
 	"comparison\x12:\n" +
-	"\tcomparing\x18\xab\x06 \x01(\v2\x1b.tarn.v1.ComparisonProgressR\tcomparing\"]\n" +
+	"\tcomparing\x18\xab\x06 \x01(\v2\x1b.tarn.v1.ComparisonProgressR\tcomparing\x12,\n" +
+	"\x11settings_revision\x18\xbe\x06 \x01(\x04R\x10settingsRevision\x121\n" +
+	"\bsettings\x18\xbf\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\bsettings\"]\n" +
 	"\tCleanStop\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\thead_guid\x18\x02 \x01(\x06R\bheadGuid\x12\x1d\n" +
@@ -7336,7 +7383,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"consistent\"^\n" +
 	"\fCopiesAnswer\x12+\n" +
 	"\x06copies\x18\x01 \x03(\v2\x13.tarn.v1.StoredCopyR\x06copies\x12!\n" +
-	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xb1\b\n" +
+	"\fabsent_pools\x18\x02 \x03(\tR\vabsentPools\"\xe4\b\n" +
 	"\n" +
 	"StoredCopy\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
@@ -7368,7 +7415,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x05stays\x18\xc2\x03 \x03(\v2\x13.tarn.v1.MemberStayR\x05stays\x12D\n" +
 	"\x10divergent_reason\x18\xc3\x03 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x0fdivergentReason\x12>\n" +
 	"\fdivergent_at\x18\xc4\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vdivergentAt\x12\"\n" +
-	"\finherits_key\x18\x9c\x04 \x01(\bR\vinheritsKey\"\x8e\x01\n" +
+	"\finherits_key\x18\x9c\x04 \x01(\bR\vinheritsKey\x121\n" +
+	"\bsettings\x18\xbe\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\bsettings\"\x8e\x01\n" +
 	"\vPledgeTerms\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
@@ -7509,40 +7557,41 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*MemberStay)(nil),            // 80: tarn.v1.MemberStay
 	(*RemovalCheck)(nil),          // 81: tarn.v1.RemovalCheck
 	(*Pin)(nil),                   // 82: tarn.v1.Pin
-	(AccessLevel)(0),              // 83: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 84: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 85: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 86: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 87: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 88: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 89: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 90: tarn.v1.DiskTrouble
-	(*ReplicaWays)(nil),           // 91: tarn.v1.ReplicaWays
-	(*GossipOrders)(nil),          // 92: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 93: tarn.v1.CheckRecoveryRequest
-	(*PathsQuestion)(nil),         // 94: tarn.v1.PathsQuestion
-	(*RetentionPreview)(nil),      // 95: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 96: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 97: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 98: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 99: tarn.v1.CheckRecoveryResponse
-	(*OfferPlan)(nil),             // 100: tarn.v1.OfferPlan
-	(*PathsAnswer)(nil),           // 101: tarn.v1.PathsAnswer
-	(*HistoryState)(nil),          // 102: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 103: tarn.v1.PoolIntegrity
-	(*Reservations)(nil),          // 104: tarn.v1.Reservations
-	(*TransferProgress)(nil),      // 105: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 106: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 107: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 108: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 109: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 110: tarn.v1.TreeSurvey
-	(*Comparison)(nil),            // 111: tarn.v1.Comparison
-	(*ComparisonProgress)(nil),    // 112: tarn.v1.ComparisonProgress
-	(*RecoveryGoal)(nil),          // 113: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 114: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 115: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 116: tarn.v1.StateList
+	(*OwnSettings)(nil),           // 83: tarn.v1.OwnSettings
+	(AccessLevel)(0),              // 84: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 85: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 86: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 87: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 88: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 89: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 90: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 91: tarn.v1.DiskTrouble
+	(*ReplicaWays)(nil),           // 92: tarn.v1.ReplicaWays
+	(*GossipOrders)(nil),          // 93: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 94: tarn.v1.CheckRecoveryRequest
+	(*PathsQuestion)(nil),         // 95: tarn.v1.PathsQuestion
+	(*RetentionPreview)(nil),      // 96: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 97: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 98: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 99: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 100: tarn.v1.CheckRecoveryResponse
+	(*OfferPlan)(nil),             // 101: tarn.v1.OfferPlan
+	(*PathsAnswer)(nil),           // 102: tarn.v1.PathsAnswer
+	(*HistoryState)(nil),          // 103: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 104: tarn.v1.PoolIntegrity
+	(*Reservations)(nil),          // 105: tarn.v1.Reservations
+	(*TransferProgress)(nil),      // 106: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 107: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 108: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 109: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 110: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 111: tarn.v1.TreeSurvey
+	(*Comparison)(nil),            // 112: tarn.v1.Comparison
+	(*ComparisonProgress)(nil),    // 113: tarn.v1.ComparisonProgress
+	(*RecoveryGoal)(nil),          // 114: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 115: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 116: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 117: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
@@ -7579,151 +7628,154 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	64,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
 	78,  // 32: tarn.v1.Assignment.verify_ordered_at:type_name -> google.protobuf.Timestamp
 	69,  // 33: tarn.v1.Assignment.verify_period:type_name -> google.protobuf.Duration
-	78,  // 34: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
-	15,  // 35: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	74,  // 36: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	78,  // 37: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	14,  // 38: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	19,  // 39: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	1,   // 40: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	57,  // 41: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	57,  // 42: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	83,  // 43: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	43,  // 44: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	41,  // 45: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	84,  // 46: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	25,  // 47: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	85,  // 48: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	86,  // 49: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	40,  // 50: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	87,  // 51: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	78,  // 52: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	78,  // 53: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	58,  // 54: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	88,  // 55: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	89,  // 56: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	22,  // 57: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	90,  // 58: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	91,  // 59: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
-	78,  // 60: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	24,  // 61: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	92,  // 62: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	8,   // 63: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	58,  // 64: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	78,  // 65: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	69,  // 66: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	30,  // 67: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	37,  // 68: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	38,  // 69: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	39,  // 70: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	31,  // 71: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	60,  // 72: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	93,  // 73: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	33,  // 74: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	35,  // 75: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	26,  // 76: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
-	28,  // 77: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
-	94,  // 78: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
-	95,  // 79: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	96,  // 80: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	97,  // 81: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	98,  // 82: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	32,  // 83: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	61,  // 84: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	99,  // 85: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	34,  // 86: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	36,  // 87: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	27,  // 88: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
-	100, // 89: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
-	101, // 90: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
-	29,  // 91: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
-	29,  // 92: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
-	38,  // 93: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
-	74,  // 94: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	78,  // 95: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	78,  // 96: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	102, // 97: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	66,  // 98: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	76,  // 99: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	74,  // 100: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	74,  // 101: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	42,  // 102: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	103, // 103: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	104, // 104: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
-	71,  // 105: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	78,  // 106: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	69,  // 107: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	105, // 108: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	51,  // 109: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	106, // 110: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	52,  // 111: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	107, // 112: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	53,  // 113: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	53,  // 114: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	85,  // 115: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	108, // 116: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	50,  // 117: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	109, // 118: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	49,  // 119: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	47,  // 120: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	59,  // 121: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	110, // 122: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	45,  // 123: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	65,  // 124: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	2,   // 125: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	44,  // 126: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
-	111, // 127: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
-	112, // 128: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
-	46,  // 129: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	67,  // 130: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	48,  // 131: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	69,  // 132: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	78,  // 133: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	78,  // 134: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	78,  // 135: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	78,  // 136: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	78,  // 137: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 138: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	63,  // 139: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	55,  // 140: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	55,  // 141: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	69,  // 142: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	69,  // 143: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	69,  // 144: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	78,  // 145: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	62,  // 146: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	79,  // 147: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	78,  // 148: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	113, // 149: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	78,  // 150: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	78,  // 151: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	113, // 152: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	114, // 153: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	78,  // 154: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	78,  // 155: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	80,  // 156: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	115, // 157: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	78,  // 158: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	14,  // 159: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	69,  // 160: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	69,  // 161: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	45,  // 162: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	116, // 163: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 164: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 165: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 166: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	54,  // 167: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 168: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 169: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 170: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 171: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	56,  // 172: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 173: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	169, // [169:174] is the sub-list for method output_type
-	164, // [164:169] is the sub-list for method input_type
-	164, // [164:164] is the sub-list for extension type_name
-	164, // [164:164] is the sub-list for extension extendee
-	0,   // [0:164] is the sub-list for field type_name
+	83,  // 34: tarn.v1.Assignment.settings:type_name -> tarn.v1.OwnSettings
+	78,  // 35: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	15,  // 36: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	74,  // 37: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	78,  // 38: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	14,  // 39: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	19,  // 40: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	1,   // 41: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	57,  // 42: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	57,  // 43: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	84,  // 44: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	43,  // 45: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	41,  // 46: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	85,  // 47: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	25,  // 48: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	86,  // 49: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	87,  // 50: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	40,  // 51: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	88,  // 52: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	78,  // 53: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	78,  // 54: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	58,  // 55: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	89,  // 56: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	90,  // 57: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	22,  // 58: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	91,  // 59: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	92,  // 60: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	78,  // 61: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	24,  // 62: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	93,  // 63: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	8,   // 64: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	58,  // 65: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	78,  // 66: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	69,  // 67: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	30,  // 68: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	37,  // 69: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	38,  // 70: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	39,  // 71: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	31,  // 72: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	60,  // 73: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	94,  // 74: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	33,  // 75: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	35,  // 76: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	26,  // 77: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
+	28,  // 78: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
+	95,  // 79: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
+	96,  // 80: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	97,  // 81: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	98,  // 82: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	99,  // 83: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	32,  // 84: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	61,  // 85: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	100, // 86: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	34,  // 87: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	36,  // 88: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	27,  // 89: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
+	101, // 90: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
+	102, // 91: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
+	29,  // 92: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
+	29,  // 93: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
+	38,  // 94: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
+	74,  // 95: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	78,  // 96: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	78,  // 97: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	103, // 98: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	66,  // 99: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	76,  // 100: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	74,  // 101: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	74,  // 102: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	42,  // 103: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	104, // 104: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	105, // 105: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
+	71,  // 106: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	78,  // 107: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	69,  // 108: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	106, // 109: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	51,  // 110: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	107, // 111: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	52,  // 112: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	108, // 113: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	53,  // 114: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	53,  // 115: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	86,  // 116: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	109, // 117: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	50,  // 118: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	110, // 119: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	49,  // 120: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	47,  // 121: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	59,  // 122: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	111, // 123: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	45,  // 124: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	65,  // 125: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	2,   // 126: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	44,  // 127: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	112, // 128: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
+	113, // 129: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
+	83,  // 130: tarn.v1.ReplicaReport.settings:type_name -> tarn.v1.OwnSettings
+	46,  // 131: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	67,  // 132: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	48,  // 133: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	69,  // 134: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	78,  // 135: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	78,  // 136: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	78,  // 137: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	78,  // 138: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	78,  // 139: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	55,  // 140: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	63,  // 141: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	55,  // 142: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	55,  // 143: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	69,  // 144: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	69,  // 145: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	69,  // 146: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	78,  // 147: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	62,  // 148: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	79,  // 149: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	78,  // 150: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	114, // 151: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	78,  // 152: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	78,  // 153: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	114, // 154: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	115, // 155: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	78,  // 156: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	78,  // 157: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	80,  // 158: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	116, // 159: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	78,  // 160: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	83,  // 161: tarn.v1.StoredCopy.settings:type_name -> tarn.v1.OwnSettings
+	14,  // 162: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	69,  // 163: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	69,  // 164: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	45,  // 165: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	117, // 166: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	6,   // 167: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	9,   // 168: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	21,  // 169: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	54,  // 170: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	3,   // 171: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	7,   // 172: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	10,  // 173: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	23,  // 174: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	56,  // 175: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	4,   // 176: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	172, // [172:177] is the sub-list for method output_type
+	167, // [167:172] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7733,6 +7785,7 @@ func file_tarn_v1_agent_proto_init() {
 	}
 	file_tarn_v1_comparison_proto_init()
 	file_tarn_v1_gossip_proto_init()
+	file_tarn_v1_settings_proto_init()
 	file_tarn_v1_types_proto_init()
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_agent_proto_msgTypes[15].OneofWrappers = []any{}

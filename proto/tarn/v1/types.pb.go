@@ -2403,10 +2403,15 @@ type Share struct {
 	FirstZone string `protobuf:"bytes,490,opt,name=first_zone,json=firstZone,proto3" json:"first_zone,omitempty"`
 	// The access_revision at which the share ceased to be readable. A copy that has not applied it may still serve.
 	ReadableUntil uint64 `protobuf:"varint,491,opt,name=readable_until,json=readableUntil,proto3" json:"readable_until,omitempty"`
-	// Stored only, for a group: the own retention policies of its former members, by their names.
+	// Stored only, for a group: the own retention policies of the members that left below command version 15, by their names.
 	FormerMemberPolicies map[string]*FormerMemberPolicy `protobuf:"bytes,710,rep,name=former_member_policies,json=formerMemberPolicies,proto3" json:"former_member_policies,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Stored only, for a member that has returned: those of OwnSettings.keeps whose replicas it has yet to get.
+	AwaitedKeeps map[string]string `protobuf:"bytes,830,rep,name=awaited_keeps,json=awaitedKeeps,proto3" json:"awaited_keeps,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Stored only, for a share that was recovered from a member's copy: the settings that its dataset takes along when it is
+	// unmanaged.
+	RecoveredSettings *OwnSettings `protobuf:"bytes,831,opt,name=recovered_settings,json=recoveredSettings,proto3" json:"recovered_settings,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Share) Reset() {
@@ -2855,6 +2860,20 @@ func (x *Share) GetReadableUntil() uint64 {
 func (x *Share) GetFormerMemberPolicies() map[string]*FormerMemberPolicy {
 	if x != nil {
 		return x.FormerMemberPolicies
+	}
+	return nil
+}
+
+func (x *Share) GetAwaitedKeeps() map[string]string {
+	if x != nil {
+		return x.AwaitedKeeps
+	}
+	return nil
+}
+
+func (x *Share) GetRecoveredSettings() *OwnSettings {
+	if x != nil {
+		return x.RecoveredSettings
 	}
 	return nil
 }
@@ -3859,9 +3878,11 @@ type Fencing struct {
 	// Set while the owner may serve without the leader. A member of a group has none: the group's applies.
 	Pledging *Pledging `protobuf:"bytes,480,opt,name=pledging,proto3" json:"pledging,omitempty"`
 	// The target has later data than sealed_guid, so its activation reverts it.
-	SealedAhead   bool `protobuf:"varint,540,opt,name=sealed_ahead,json=sealedAhead,proto3" json:"sealed_ahead,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SealedAhead bool `protobuf:"varint,540,opt,name=sealed_ahead,json=sealedAhead,proto3" json:"sealed_ahead,omitempty"`
+	// The Share.access_revision in the control-plane backup that was restored last.
+	RestoredAccessRevision *uint64 `protobuf:"varint,830,opt,name=restored_access_revision,json=restoredAccessRevision,proto3,oneof" json:"restored_access_revision,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *Fencing) Reset() {
@@ -4123,6 +4144,13 @@ func (x *Fencing) GetSealedAhead() bool {
 		return x.SealedAhead
 	}
 	return false
+}
+
+func (x *Fencing) GetRestoredAccessRevision() uint64 {
+	if x != nil && x.RestoredAccessRevision != nil {
+		return *x.RestoredAccessRevision
+	}
+	return 0
 }
 
 // UnknownReplica is a dataset that is marked as a replica but belongs to no replica of its host. It
@@ -11871,9 +11899,11 @@ func (x *LeftOutDataset) GetBelowShare() bool {
 type TreeDataset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Relative to the root.
-	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Path          string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	Encrypted     bool   `protobuf:"varint,3,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Name      string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Path      string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Encrypted bool   `protobuf:"varint,3,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// What the dataset has recorded as a member. From command version 15 on.
+	Settings      *OwnSettings `protobuf:"bytes,830,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11927,6 +11957,13 @@ func (x *TreeDataset) GetEncrypted() bool {
 		return x.Encrypted
 	}
 	return false
+}
+
+func (x *TreeDataset) GetSettings() *OwnSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 // Offsite has the settings of a replica that may be away: one on an off-site host, or a local copy.
@@ -13168,7 +13205,7 @@ var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
-	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x12tarn/v1/ways.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
+	"\x13tarn/v1/types.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18tarn/v1/comparison.proto\x1a\x16tarn/v1/settings.proto\x1a\x12tarn/v1/ways.proto\x1a\x13tarn/v1/zones.proto\"\xca\x03\n" +
 	"\tShareType\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -13187,7 +13224,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd0\x16\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9f\x18\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -13260,7 +13297,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"first_zone\x18\xea\x03 \x01(\tR\tfirstZone\x12&\n" +
 	"\x0ereadable_until\x18\xeb\x03 \x01(\x04R\rreadableUntil\x12_\n" +
-	"\x16former_member_policies\x18\xc6\x05 \x03(\v2(.tarn.v1.Share.FormerMemberPoliciesEntryR\x14formerMemberPolicies\x1a;\n" +
+	"\x16former_member_policies\x18\xc6\x05 \x03(\v2(.tarn.v1.Share.FormerMemberPoliciesEntryR\x14formerMemberPolicies\x12F\n" +
+	"\rawaited_keeps\x18\xbe\x06 \x03(\v2 .tarn.v1.Share.AwaitedKeepsEntryR\fawaitedKeeps\x12D\n" +
+	"\x12recovered_settings\x18\xbf\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\x11recoveredSettings\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -13269,7 +13308,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1ad\n" +
 	"\x19FormerMemberPoliciesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x121\n" +
-	"\x05value\x18\x02 \x01(\v2\x1b.tarn.v1.FormerMemberPolicyR\x05value:\x028\x01\"[\n" +
+	"\x05value\x18\x02 \x01(\v2\x1b.tarn.v1.FormerMemberPolicyR\x05value:\x028\x01\x1a?\n" +
+	"\x11AwaitedKeepsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"[\n" +
 	"\x12FormerMemberPolicy\x12\x19\n" +
 	"\bof_share\x18\x01 \x01(\tR\aofShare\x12*\n" +
 	"\x11of_active_replica\x18\x02 \x01(\tR\x0fofActiveReplica\"\x88\x02\n" +
@@ -13355,7 +13397,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x17\n" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12\x1e\n" +
 	"\n" +
-	"by_pledges\x18\xe0\x03 \x01(\bR\tbyPledges\"\x8a\v\n" +
+	"by_pledges\x18\xe0\x03 \x01(\bR\tbyPledges\"\xe7\v\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x15.tarn.v1.FencingPhaseR\x05phase\x12(\n" +
@@ -13395,7 +13437,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\rrecovery_goal\x18\x9a\x03 \x01(\v2\x15.tarn.v1.RecoveryGoalR\frecoveryGoal\x12+\n" +
 	"\x11former_fsid_epoch\x18\xe8\x02 \x01(\x04R\x0fformerFsidEpoch\x12.\n" +
 	"\bpledging\x18\xe0\x03 \x01(\v2\x11.tarn.v1.PledgingR\bpledging\x12\"\n" +
-	"\fsealed_ahead\x18\x9c\x04 \x01(\bR\vsealedAhead\"\xfa\x02\n" +
+	"\fsealed_ahead\x18\x9c\x04 \x01(\bR\vsealedAhead\x12>\n" +
+	"\x18restored_access_revision\x18\xbe\x06 \x01(\x04H\x00R\x16restoredAccessRevision\x88\x01\x01B\x1b\n" +
+	"\x19_restored_access_revision\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -14240,11 +14284,12 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"used_bytes\x18\x03 \x01(\x03R\tusedBytes\x12 \n" +
 	"\vbelow_share\x18\xe0\x03 \x01(\bR\n" +
-	"belowShare\"S\n" +
+	"belowShare\"\x86\x01\n" +
 	"\vTreeDataset\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
-	"\tencrypted\x18\x03 \x01(\bR\tencrypted\"\x92\x03\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted\x121\n" +
+	"\bsettings\x18\xbe\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\bsettings\"\x92\x03\n" +
 	"\aOffsite\x12+\n" +
 	"\x03rpo\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03rpo\x12\x14\n" +
 	"\x05hours\x18\x02 \x01(\tR\x05hours\x12\x1d\n" +
@@ -14636,7 +14681,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 33)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -14778,43 +14823,45 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	nil,                           // 137: tarn.v1.Share.MetadataEntry
 	nil,                           // 138: tarn.v1.Share.ExtraSpecsEntry
 	nil,                           // 139: tarn.v1.Share.FormerMemberPoliciesEntry
-	nil,                           // 140: tarn.v1.Replica.MetadataEntry
-	nil,                           // 141: tarn.v1.OfferPlan.ContinuedEntry
-	nil,                           // 142: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 143: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 144: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 145: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 146: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 147: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 148: tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	nil,                           // 149: tarn.v1.PlacementFailure.RefusedByEntry
-	nil,                           // 150: tarn.v1.TreeContainer.PropertiesEntry
-	nil,                           // 151: tarn.v1.TreeSurvey.RenamedEntry
-	nil,                           // 152: tarn.v1.CopyLabel.ExtraSpecsEntry
-	nil,                           // 153: tarn.v1.RecordedDataset.PropertiesEntry
-	(*timestamppb.Timestamp)(nil), // 154: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 155: google.protobuf.Duration
-	(*ClientAccess)(nil),          // 156: tarn.v1.ClientAccess
-	(*Comparison)(nil),            // 157: tarn.v1.Comparison
-	(*ComparisonProgress)(nil),    // 158: tarn.v1.ComparisonProgress
-	(*Ways)(nil),                  // 159: tarn.v1.Ways
-	(*PlannedMove)(nil),           // 160: tarn.v1.PlannedMove
+	nil,                           // 140: tarn.v1.Share.AwaitedKeepsEntry
+	nil,                           // 141: tarn.v1.Replica.MetadataEntry
+	nil,                           // 142: tarn.v1.OfferPlan.ContinuedEntry
+	nil,                           // 143: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 144: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 145: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 146: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 147: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 148: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 149: tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	nil,                           // 150: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 151: tarn.v1.TreeContainer.PropertiesEntry
+	nil,                           // 152: tarn.v1.TreeSurvey.RenamedEntry
+	nil,                           // 153: tarn.v1.CopyLabel.ExtraSpecsEntry
+	nil,                           // 154: tarn.v1.RecordedDataset.PropertiesEntry
+	(*timestamppb.Timestamp)(nil), // 155: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 156: google.protobuf.Duration
+	(*OwnSettings)(nil),           // 157: tarn.v1.OwnSettings
+	(*ClientAccess)(nil),          // 158: tarn.v1.ClientAccess
+	(*Comparison)(nil),            // 159: tarn.v1.Comparison
+	(*ComparisonProgress)(nil),    // 160: tarn.v1.ComparisonProgress
+	(*Ways)(nil),                  // 161: tarn.v1.Ways
+	(*PlannedMove)(nil),           // 162: tarn.v1.PlannedMove
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
 	136, // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	154, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	154, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	155, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	155, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
 	137, // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	155, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	154, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	154, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	156, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	155, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	155, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	46,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
 	138, // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	54,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
 	54,  // 12: tarn.v1.Share.unchecked_losses:type_name -> tarn.v1.Loss
-	154, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	155, // 13: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 14: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	19,  // 15: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	78,  // 16: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -14825,244 +14872,247 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	37,  // 21: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	111, // 22: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
 	114, // 23: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
-	154, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
+	155, // 24: tarn.v1.Share.copy_removed_at:type_name -> google.protobuf.Timestamp
 	36,  // 25: tarn.v1.Share.wanted_copy:type_name -> tarn.v1.WantedCopy
 	125, // 26: tarn.v1.Share.stays:type_name -> tarn.v1.MemberStay
 	139, // 27: tarn.v1.Share.former_member_policies:type_name -> tarn.v1.Share.FormerMemberPoliciesEntry
-	156, // 28: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
-	38,  // 29: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 30: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	154, // 31: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	42,  // 32: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	57,  // 33: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
-	41,  // 34: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
-	157, // 35: tarn.v1.ReplicaHistory.comparison:type_name -> tarn.v1.Comparison
-	154, // 36: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	43,  // 37: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
-	154, // 38: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 39: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 40: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 41: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	154, // 42: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 43: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 44: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 45: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	52,  // 46: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	53,  // 47: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	154, // 48: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	51,  // 49: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	49,  // 50: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	48,  // 51: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	154, // 52: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	47,  // 53: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	50,  // 54: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	26,  // 55: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	121, // 56: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
-	134, // 57: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
-	154, // 58: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	69,  // 59: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	154, // 60: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	154, // 61: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	154, // 62: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	52,  // 63: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	48,  // 64: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 65: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	154, // 66: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 67: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 68: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	23,  // 69: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	154, // 70: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	154, // 71: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	155, // 72: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	154, // 73: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	155, // 74: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	55,  // 75: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	154, // 76: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	155, // 77: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
-	154, // 78: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	53,  // 79: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	68,  // 80: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	54,  // 81: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
-	0,   // 82: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 83: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	154, // 84: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	154, // 85: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	154, // 86: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	140, // 87: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	78,  // 88: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	83,  // 89: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	154, // 90: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	61,  // 91: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	68,  // 92: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	59,  // 93: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	110, // 94: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	154, // 95: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	58,  // 96: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	119, // 97: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
-	57,  // 98: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
-	129, // 99: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
-	131, // 100: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
-	132, // 101: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
-	133, // 102: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
-	120, // 103: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
-	12,  // 104: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
-	157, // 105: tarn.v1.Replica.comparison:type_name -> tarn.v1.Comparison
-	154, // 106: tarn.v1.Replica.verify_ordered_at:type_name -> google.protobuf.Timestamp
-	154, // 107: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
-	0,   // 108: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 109: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	154, // 110: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	154, // 111: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	155, // 112: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	60,  // 113: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	20,  // 114: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	154, // 115: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	61,  // 116: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	13,  // 117: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	42,  // 118: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	117, // 119: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
-	31,  // 120: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
-	158, // 121: tarn.v1.ReplicaObservation.comparing:type_name -> tarn.v1.ComparisonProgress
-	155, // 122: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	155, // 123: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	14,  // 124: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	154, // 125: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	63,  // 126: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	154, // 127: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
-	64,  // 128: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	155, // 129: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	155, // 130: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	154, // 131: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	154, // 132: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
-	15,  // 133: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	154, // 134: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 135: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	154, // 136: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	66,  // 137: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	154, // 138: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	154, // 139: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	69,  // 140: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	16,  // 141: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	154, // 142: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	68,  // 143: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	71,  // 144: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	154, // 145: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	154, // 146: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	154, // 147: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	116, // 148: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	159, // 149: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	73,  // 150: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
-	74,  // 151: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
-	75,  // 152: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
-	141, // 153: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
-	154, // 154: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	154, // 155: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	154, // 156: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 157: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	142, // 158: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	154, // 159: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	154, // 160: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	154, // 161: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 162: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 163: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 164: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	154, // 165: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	154, // 166: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 167: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	143, // 168: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	154, // 169: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	154, // 170: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 171: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	144, // 172: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	154, // 173: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	89,  // 174: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 175: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 176: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 177: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	154, // 178: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	154, // 179: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	145, // 180: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	69,  // 181: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	154, // 182: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 183: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	154, // 184: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	84,  // 185: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	154, // 186: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	88,  // 187: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	87,  // 188: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	160, // 189: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	154, // 190: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	129, // 191: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	86,  // 192: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 193: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	146, // 194: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	90,  // 195: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
-	91,  // 196: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
-	154, // 197: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	147, // 198: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	154, // 199: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	154, // 200: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	96,  // 201: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	97,  // 202: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	148, // 203: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	155, // 204: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	155, // 205: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 206: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	155, // 207: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	53,  // 208: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	86,  // 209: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	103, // 210: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	149, // 211: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	154, // 212: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	154, // 213: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	154, // 214: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	154, // 215: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	155, // 216: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	154, // 217: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 218: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	154, // 219: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	154, // 220: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	154, // 221: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 222: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	112, // 223: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 224: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	154, // 225: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 226: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	53,  // 227: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 228: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 229: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	154, // 230: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	115, // 231: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	150, // 232: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	118, // 233: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	151, // 234: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	115, // 235: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	117, // 236: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	155, // 237: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	154, // 238: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	120, // 239: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	154, // 240: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	114, // 241: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	152, // 242: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 243: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	154, // 244: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	153, // 245: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	127, // 246: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	121, // 247: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	154, // 248: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 249: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	154, // 250: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	154, // 251: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	154, // 252: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	155, // 253: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 254: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	35,  // 255: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
-	54,  // 256: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	257, // [257:257] is the sub-list for method output_type
-	257, // [257:257] is the sub-list for method input_type
-	257, // [257:257] is the sub-list for extension type_name
-	257, // [257:257] is the sub-list for extension extendee
-	0,   // [0:257] is the sub-list for field type_name
+	140, // 28: tarn.v1.Share.awaited_keeps:type_name -> tarn.v1.Share.AwaitedKeepsEntry
+	157, // 29: tarn.v1.Share.recovered_settings:type_name -> tarn.v1.OwnSettings
+	158, // 30: tarn.v1.WantedCopy.access:type_name -> tarn.v1.ClientAccess
+	38,  // 31: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 32: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	155, // 33: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	42,  // 34: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	57,  // 35: tarn.v1.ReplicaHistory.former_keeps:type_name -> tarn.v1.FormerKeep
+	41,  // 36: tarn.v1.ReplicaHistory.member_policies:type_name -> tarn.v1.MemberPolicy
+	159, // 37: tarn.v1.ReplicaHistory.comparison:type_name -> tarn.v1.Comparison
+	155, // 38: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	43,  // 39: tarn.v1.HistoryExtent.list:type_name -> tarn.v1.StateList
+	155, // 40: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 41: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 42: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 43: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	155, // 44: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 45: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 46: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 47: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	52,  // 48: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	53,  // 49: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	155, // 50: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	51,  // 51: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	49,  // 52: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	48,  // 53: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	155, // 54: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	47,  // 55: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	50,  // 56: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	26,  // 57: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	121, // 58: tarn.v1.Fencing.recovery_goal:type_name -> tarn.v1.RecoveryGoal
+	134, // 59: tarn.v1.Fencing.pledging:type_name -> tarn.v1.Pledging
+	155, // 60: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	69,  // 61: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	155, // 62: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	155, // 63: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	155, // 64: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	52,  // 65: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	48,  // 66: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 67: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	155, // 68: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 69: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 70: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	23,  // 71: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	155, // 72: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	155, // 73: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	156, // 74: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	155, // 75: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	156, // 76: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	55,  // 77: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	155, // 78: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	156, // 79: tarn.v1.LossReport.members_apart:type_name -> google.protobuf.Duration
+	155, // 80: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	53,  // 81: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	68,  // 82: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	54,  // 83: tarn.v1.Loss.members:type_name -> tarn.v1.Loss
+	0,   // 84: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 85: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	155, // 86: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	155, // 87: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	155, // 88: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	141, // 89: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	78,  // 90: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	83,  // 91: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	155, // 92: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 93: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	68,  // 94: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	59,  // 95: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	110, // 96: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	155, // 97: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	58,  // 98: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	119, // 99: tarn.v1.Replica.offsite:type_name -> tarn.v1.Offsite
+	57,  // 100: tarn.v1.Replica.former_keeps:type_name -> tarn.v1.FormerKeep
+	129, // 101: tarn.v1.Replica.integrity:type_name -> tarn.v1.PoolIntegrity
+	131, // 102: tarn.v1.Replica.removal_check:type_name -> tarn.v1.RemovalCheck
+	132, // 103: tarn.v1.Replica.pins:type_name -> tarn.v1.Pin
+	133, // 104: tarn.v1.Replica.queued_promotion:type_name -> tarn.v1.QueuedPromotion
+	120, // 105: tarn.v1.Replica.missed_deletions:type_name -> tarn.v1.DeletedSnapshot
+	12,  // 106: tarn.v1.Replica.unencrypted:type_name -> tarn.v1.Unencrypted
+	159, // 107: tarn.v1.Replica.comparison:type_name -> tarn.v1.Comparison
+	155, // 108: tarn.v1.Replica.verify_ordered_at:type_name -> google.protobuf.Timestamp
+	155, // 109: tarn.v1.FormerKeep.until:type_name -> google.protobuf.Timestamp
+	0,   // 110: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 111: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	155, // 112: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	155, // 113: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	156, // 114: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	60,  // 115: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	20,  // 116: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	155, // 117: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	61,  // 118: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	13,  // 119: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	42,  // 120: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	117, // 121: tarn.v1.ReplicaObservation.left_out:type_name -> tarn.v1.LeftOutDataset
+	31,  // 122: tarn.v1.ReplicaObservation.lag_reason:type_name -> tarn.v1.LagReason
+	160, // 123: tarn.v1.ReplicaObservation.comparing:type_name -> tarn.v1.ComparisonProgress
+	156, // 124: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	156, // 125: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	14,  // 126: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	155, // 127: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	63,  // 128: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	155, // 129: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
+	64,  // 130: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
+	156, // 131: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	156, // 132: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	155, // 133: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	155, // 134: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	15,  // 135: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	155, // 136: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 137: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	155, // 138: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	66,  // 139: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	155, // 140: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	155, // 141: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	69,  // 142: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	16,  // 143: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	155, // 144: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	68,  // 145: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	71,  // 146: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	155, // 147: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	155, // 148: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	155, // 149: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	116, // 150: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	161, // 151: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	73,  // 152: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
+	74,  // 153: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
+	75,  // 154: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
+	142, // 155: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
+	155, // 156: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	155, // 157: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	155, // 158: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 159: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	143, // 160: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	155, // 161: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	155, // 162: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	155, // 163: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 164: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 165: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 166: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	155, // 167: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	155, // 168: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 169: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	144, // 170: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	155, // 171: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	155, // 172: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 173: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	145, // 174: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	155, // 175: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	89,  // 176: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 177: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 178: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 179: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	155, // 180: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	155, // 181: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	146, // 182: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	69,  // 183: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	155, // 184: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 185: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	155, // 186: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	84,  // 187: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	155, // 188: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	88,  // 189: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	87,  // 190: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	162, // 191: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	155, // 192: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	129, // 193: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	86,  // 194: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 195: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	147, // 196: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	90,  // 197: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	91,  // 198: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	155, // 199: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	148, // 200: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	155, // 201: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	155, // 202: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 203: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	97,  // 204: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	149, // 205: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	156, // 206: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	156, // 207: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 208: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	156, // 209: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	53,  // 210: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	86,  // 211: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	103, // 212: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	150, // 213: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	155, // 214: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	155, // 215: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	155, // 216: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	155, // 217: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	156, // 218: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	155, // 219: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 220: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	155, // 221: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	155, // 222: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	155, // 223: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 224: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	112, // 225: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 226: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	155, // 227: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 228: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	53,  // 229: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 230: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 231: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	155, // 232: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	115, // 233: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	151, // 234: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	118, // 235: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	152, // 236: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	115, // 237: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	117, // 238: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	157, // 239: tarn.v1.TreeDataset.settings:type_name -> tarn.v1.OwnSettings
+	156, // 240: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	155, // 241: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	120, // 242: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	155, // 243: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	114, // 244: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	153, // 245: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 246: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	155, // 247: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	154, // 248: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	127, // 249: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	121, // 250: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	155, // 251: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 252: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	155, // 253: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	155, // 254: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	155, // 255: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	156, // 256: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 257: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	35,  // 258: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
+	54,  // 259: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	260, // [260:260] is the sub-list for method output_type
+	260, // [260:260] is the sub-list for method input_type
+	260, // [260:260] is the sub-list for extension type_name
+	260, // [260:260] is the sub-list for extension extendee
+	0,   // [0:260] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -15071,8 +15121,10 @@ func file_tarn_v1_types_proto_init() {
 		return
 	}
 	file_tarn_v1_comparison_proto_init()
+	file_tarn_v1_settings_proto_init()
 	file_tarn_v1_ways_proto_init()
 	file_tarn_v1_zones_proto_init()
+	file_tarn_v1_types_proto_msgTypes[13].OneofWrappers = []any{}
 	file_tarn_v1_types_proto_msgTypes[39].OneofWrappers = []any{}
 	file_tarn_v1_types_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
@@ -15081,7 +15133,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      33,
-			NumMessages:   121,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

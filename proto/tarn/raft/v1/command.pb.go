@@ -5971,7 +5971,9 @@ type FoundEpochs struct {
 	// That replica's newest snapshot. If the replica is the owner, the new epoch is based on it.
 	HeadGuid uint64 `protobuf:"fixed64,5,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	// Later data of replicas that the state does not know. From command version 6 on.
-	Unknown       []*v1.UnknownReplica `protobuf:"bytes,6,rep,name=unknown,proto3" json:"unknown,omitempty"`
+	Unknown []*v1.UnknownReplica `protobuf:"bytes,6,rep,name=unknown,proto3" json:"unknown,omitempty"`
+	// Settings that a host has from after the backup. The share loses the rights that they lack. From command version 15 on.
+	LaterSettings *v1.OwnSettings `protobuf:"bytes,7,opt,name=later_settings,json=laterSettings,proto3" json:"later_settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6044,6 +6046,13 @@ func (x *FoundEpochs) GetHeadGuid() uint64 {
 func (x *FoundEpochs) GetUnknown() []*v1.UnknownReplica {
 	if x != nil {
 		return x.Unknown
+	}
+	return nil
+}
+
+func (x *FoundEpochs) GetLaterSettings() *v1.OwnSettings {
+	if x != nil {
+		return x.LaterSettings
 	}
 	return nil
 }
@@ -7689,9 +7698,11 @@ type FoundCopy struct {
 	// The replica that has the copy, with id, host_id, pool, keep and offsite.
 	Source *v1.Replica `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	// The dataset or container, and the policy, of the new active replica.
-	Dataset       string           `protobuf:"bytes,3,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	Keep          string           `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
-	Goal          *v1.RecoveryGoal `protobuf:"bytes,5,opt,name=goal,proto3" json:"goal,omitempty"`
+	Dataset string           `protobuf:"bytes,3,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Keep    string           `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	Goal    *v1.RecoveryGoal `protobuf:"bytes,5,opt,name=goal,proto3" json:"goal,omitempty"`
+	// What the copy has recorded. From command version 15 on.
+	Settings      *v1.OwnSettings `protobuf:"bytes,6,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7757,6 +7768,13 @@ func (x *FoundCopy) GetKeep() string {
 func (x *FoundCopy) GetGoal() *v1.RecoveryGoal {
 	if x != nil {
 		return x.Goal
+	}
+	return nil
+}
+
+func (x *FoundCopy) GetSettings() *v1.OwnSettings {
+	if x != nil {
+		return x.Settings
 	}
 	return nil
 }
@@ -8097,7 +8115,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x18tarn/v1/comparison.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x13tarn/v1/types.proto\"\xe8,\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x18tarn/v1/comparison.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/refusals.proto\x1a\x16tarn/v1/settings.proto\x1a\x13tarn/v1/types.proto\"\xe8,\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -8577,7 +8595,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\fMirrorChange\x12+\n" +
 	"\x11expected_revision\x18\x01 \x01(\x04R\x10expectedRevision\x12,\n" +
 	"\x04step\x18\x02 \x01(\x0e2\x18.tarn.raft.v1.MirrorStepR\x04step\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"\xfb\x01\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\xb8\x02\n" +
 	"\vFoundEpochs\x12%\n" +
 	"\x0eexpected_epoch\x18\x01 \x01(\x04R\rexpectedEpoch\x12*\n" +
 	"\x11heard_replica_ids\x18\x02 \x03(\tR\x0fheardReplicaIds\x12\x1f\n" +
@@ -8585,7 +8603,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"newerEpoch\x12(\n" +
 	"\x10newer_replica_id\x18\x04 \x01(\tR\x0enewerReplicaId\x12\x1b\n" +
 	"\thead_guid\x18\x05 \x01(\x06R\bheadGuid\x121\n" +
-	"\aunknown\x18\x06 \x03(\v2\x17.tarn.v1.UnknownReplicaR\aunknown\"Q\n" +
+	"\aunknown\x18\x06 \x03(\v2\x17.tarn.v1.UnknownReplicaR\aunknown\x12;\n" +
+	"\x0elater_settings\x18\a \x01(\v2\x14.tarn.v1.OwnSettingsR\rlaterSettings\"Q\n" +
 	"\x15DismissUnknownReplica\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
@@ -8717,13 +8736,14 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0eexpected_epoch\x18\x9c\x03 \x01(\x04R\rexpectedEpoch\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb4\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe6\x01\n" +
 	"\tFoundCopy\x12$\n" +
 	"\x05share\x18\x01 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x12(\n" +
 	"\x06source\x18\x02 \x01(\v2\x10.tarn.v1.ReplicaR\x06source\x12\x18\n" +
 	"\adataset\x18\x03 \x01(\tR\adataset\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\tR\x04keep\x12)\n" +
-	"\x04goal\x18\x05 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x04goal\"\xb4\x01\n" +
+	"\x04goal\x18\x05 \x01(\v2\x15.tarn.v1.RecoveryGoalR\x04goal\x120\n" +
+	"\bsettings\x18\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\bsettings\"\xb4\x01\n" +
 	"\vEndRecovery\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12:\n" +
@@ -8928,20 +8948,21 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(v1.HostState)(0),             // 141: tarn.v1.HostState
 	(*v1.PoolIntegrity)(nil),      // 142: tarn.v1.PoolIntegrity
 	(*v1.UnknownReplica)(nil),     // 143: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 144: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 145: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 146: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 147: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 148: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 149: tarn.v1.OnIsolation
-	(*v1.TreeDataset)(nil),        // 150: tarn.v1.TreeDataset
-	(*v1.TreeContainer)(nil),      // 151: tarn.v1.TreeContainer
-	(*v1.Offsite)(nil),            // 152: tarn.v1.Offsite
-	(*v1.RecoveryGoal)(nil),       // 153: tarn.v1.RecoveryGoal
-	(*v1.Pin)(nil),                // 154: tarn.v1.Pin
-	(*v1.Pledging)(nil),           // 155: tarn.v1.Pledging
-	(*v1.RemovalCheck)(nil),       // 156: tarn.v1.RemovalCheck
-	(*v1.QueuedPromotion)(nil),    // 157: tarn.v1.QueuedPromotion
+	(*v1.OwnSettings)(nil),        // 144: tarn.v1.OwnSettings
+	(v1.FencingProof)(0),          // 145: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 146: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 147: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 148: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 149: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 150: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 151: tarn.v1.TreeDataset
+	(*v1.TreeContainer)(nil),      // 152: tarn.v1.TreeContainer
+	(*v1.Offsite)(nil),            // 153: tarn.v1.Offsite
+	(*v1.RecoveryGoal)(nil),       // 154: tarn.v1.RecoveryGoal
+	(*v1.Pin)(nil),                // 155: tarn.v1.Pin
+	(*v1.Pledging)(nil),           // 156: tarn.v1.Pledging
+	(*v1.RemovalCheck)(nil),       // 157: tarn.v1.RemovalCheck
+	(*v1.QueuedPromotion)(nil),    // 158: tarn.v1.QueuedPromotion
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	104, // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
@@ -9113,62 +9134,64 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	91,  // 166: tarn.raft.v1.ShareTransition.pledging:type_name -> tarn.raft.v1.PledgingChange
 	0,   // 167: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
 	143, // 168: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	104, // 169: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	104, // 170: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	144, // 171: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	145, // 172: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	134, // 173: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	70,  // 174: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
-	124, // 175: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	104, // 176: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	124, // 177: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	110, // 178: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	111, // 179: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	112, // 180: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	113, // 181: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	146, // 182: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	114, // 183: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	115, // 184: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	134, // 185: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	116, // 186: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	50,  // 187: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	147, // 188: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	52,  // 189: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 190: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	78,  // 191: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	117, // 192: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	119, // 193: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	107, // 194: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	109, // 195: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	105, // 196: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	106, // 197: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	147, // 198: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	148, // 199: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	117, // 200: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	149, // 201: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	150, // 202: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
-	98,  // 203: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
-	83,  // 204: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
-	99,  // 205: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
-	151, // 206: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
-	152, // 207: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
-	100, // 208: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
-	86,  // 209: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
-	111, // 210: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
-	112, // 211: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
-	153, // 212: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
-	101, // 213: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
-	102, // 214: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
-	154, // 215: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
-	103, // 216: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
-	155, // 217: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
-	156, // 218: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
-	157, // 219: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
-	220, // [220:220] is the sub-list for method output_type
-	220, // [220:220] is the sub-list for method input_type
-	220, // [220:220] is the sub-list for extension type_name
-	220, // [220:220] is the sub-list for extension extendee
-	0,   // [0:220] is the sub-list for field type_name
+	144, // 169: tarn.raft.v1.FoundEpochs.later_settings:type_name -> tarn.v1.OwnSettings
+	104, // 170: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	104, // 171: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	145, // 172: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	146, // 173: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	134, // 174: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	70,  // 175: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	124, // 176: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	104, // 177: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	124, // 178: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	110, // 179: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	111, // 180: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	112, // 181: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	113, // 182: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	147, // 183: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	114, // 184: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	115, // 185: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	134, // 186: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	116, // 187: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	50,  // 188: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	148, // 189: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	52,  // 190: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 191: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	78,  // 192: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	117, // 193: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	119, // 194: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	107, // 195: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	109, // 196: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	105, // 197: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	106, // 198: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	148, // 199: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	149, // 200: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	117, // 201: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	150, // 202: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	151, // 203: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	98,  // 204: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	83,  // 205: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	99,  // 206: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	152, // 207: tarn.raft.v1.ChangeGroup.containers:type_name -> tarn.v1.TreeContainer
+	153, // 208: tarn.raft.v1.SetReplicaOffsite.offsite:type_name -> tarn.v1.Offsite
+	100, // 209: tarn.raft.v1.BeginRecovery.epochs:type_name -> tarn.raft.v1.BeginRecovery.EpochsEntry
+	86,  // 210: tarn.raft.v1.BeginRecovery.found:type_name -> tarn.raft.v1.FoundCopy
+	111, // 211: tarn.raft.v1.FoundCopy.share:type_name -> tarn.v1.Share
+	112, // 212: tarn.raft.v1.FoundCopy.source:type_name -> tarn.v1.Replica
+	154, // 213: tarn.raft.v1.FoundCopy.goal:type_name -> tarn.v1.RecoveryGoal
+	144, // 214: tarn.raft.v1.FoundCopy.settings:type_name -> tarn.v1.OwnSettings
+	101, // 215: tarn.raft.v1.EndRecovery.heads:type_name -> tarn.raft.v1.EndRecovery.HeadsEntry
+	102, // 216: tarn.raft.v1.CheckRemoval.checks:type_name -> tarn.raft.v1.CheckRemoval.ChecksEntry
+	155, // 217: tarn.raft.v1.PinSnapshots.pins:type_name -> tarn.v1.Pin
+	103, // 218: tarn.raft.v1.QueuePromotions.promotions:type_name -> tarn.raft.v1.QueuePromotions.PromotionsEntry
+	156, // 219: tarn.raft.v1.PledgingChange.to:type_name -> tarn.v1.Pledging
+	157, // 220: tarn.raft.v1.CheckRemoval.ChecksEntry.value:type_name -> tarn.v1.RemovalCheck
+	158, // 221: tarn.raft.v1.QueuePromotions.PromotionsEntry.value:type_name -> tarn.v1.QueuedPromotion
+	222, // [222:222] is the sub-list for method output_type
+	222, // [222:222] is the sub-list for method input_type
+	222, // [222:222] is the sub-list for extension type_name
+	222, // [222:222] is the sub-list for extension extendee
+	0,   // [0:222] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
