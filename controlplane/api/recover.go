@@ -188,6 +188,7 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 		return err
 	}
 	made.InPlace, made.Path, made.Tree = item.GetDataset() != "" && !label.GetTree().GetContainer(), s.GetPath(), s.GetTree()
+	made.RecoveredSettings = s.GetRecoveredSettings()
 	proto.Reset(s)
 	proto.Merge(s, made)
 	return nil
