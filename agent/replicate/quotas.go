@@ -64,8 +64,8 @@ func (s *state) quotasToLift() properties.Quotas {
 // quotaMark returns the value that the dataset's properties.QuotaMark is to have.
 func (s *state) quotaMark() string {
 	switch {
-	case !s.following():
-		return s.waitingQuotas().Mark(*s.f.ds)
+	case !s.following(): // a member that was recovered alone gets its limits when it is given back
+		return properties.Waiting(*s.f.ds).Mark(*s.f.ds)
 	case s.props.share.Quotas == "" || s.kind() != "":
 		return properties.Marked(*s.f.ds)
 	}

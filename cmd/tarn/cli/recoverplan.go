@@ -47,7 +47,7 @@ func printRecovered(w io.Writer, req *tarnv1.RecoverSharesRequest, s *tarnv1.Rec
 	}
 	fmt.Fprintf(w, "  it goes on from the state of %s\n", stampText(s.GetMoment()))
 	if s.GetKind() == tarnv1.RecoveryKind_RECOVERY_KIND_NEW && !s.GetGroup() && !backup {
-		fmt.Fprintln(w, "  it is in no tree, so it has no quota or refquota that `zfs set` has given it")
+		fmt.Fprintln(w, "  a quota or refquota that it had in a tree returns with `tarn share unmanage`")
 	}
 	if s.GetLosesEncryption() {
 		fmt.Fprintln(w, "  it is stored UNENCRYPTED there, although its copy or its new parent is encrypted; a pool with a key at its top would encrypt it")
