@@ -165,7 +165,7 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doAdoptSnaps:
 		return w.adoptSnapshots(ctx)
 	case doGiveBack:
-		return w.giveBack(ctx)
+		return w.uncovered(ctx, w.giveBack)
 	}
 	return fmt.Errorf("action %q: %w", a.kind, zfs.ErrUnsupported)
 }

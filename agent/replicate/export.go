@@ -139,3 +139,19 @@ func (w *Worker) unexport(ctx context.Context, mountpoint string, end exportEnd)
 	}
 	return w.cfg.Exports.Remove(ctx, mountpoint)
 }
+
+// uncovered runs a step in which ZFS may mount a covered dataset anew. Its cover would keep it busy.
+func (w *Worker) uncovered(ctx context.Context, step func(context.Context) error) error {
+	if w.cfg.Cover == nil || !w.s.isMember() || !w.s.mounted() {
+		return step(ctx)
+	}
+	mountpoint := w.s.f.ds.Mountpoint
+	if err := w.cfg.Exports.Remove(ctx, mountpoint); err != nil {
+		return fmt.Errorf("remove export: %w", err)
+	}
+	err := step(ctx)
+	if open := w.cfg.Cover(ctx, mountpoint); open != nil {
+		w.log.Warn("the dataset is closed to NFS clients only after a while", "mountpoint", mountpoint, "err", open)
+	}
+	return err
+}
