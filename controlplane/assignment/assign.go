@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -126,11 +127,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		a.TargetName = targetName(f.share)
 	}
 	a.Reverting = f.share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING
-	for _, former := range r.GetFormerKeeps() {
-		if former.GetKeptEarlier() && former.GetUntil().AsTime().After(a.GetKeepsEarlierUntil().AsTime()) {
-			a.KeepsEarlierUntil = former.GetUntil()
-		}
-	}
+	a.KeepsEarlierUntil = keepsEarlierUntil(r)
 	if r.GetDataset() != "" {
 		a.Dataset, a.Path = r.GetDataset(), f.share.GetPath()
 	}
@@ -173,6 +170,16 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		f.fillOffsite(a, r)
 	}
 	return a
+}
+
+// keepsEarlierUntil returns the end of the last former policy that keeps the snapshots from before the adoption, or nil.
+func keepsEarlierUntil(r *tarnv1.Replica) (until *timestamppb.Timestamp) {
+	for _, former := range r.GetFormerKeeps() {
+		if former.GetKeptEarlier() && former.GetUntil().AsTime().After(until.AsTime()) {
+			until = former.GetUntil()
+		}
+	}
+	return until
 }
 
 // fillGroup sets the fields of a group's share and of its members.
