@@ -57,7 +57,7 @@ func (r *tree) facts() (all []fact) {
 		for _, a := range s.access {
 			for _, host := range r.hosts {
 				right := nothing
-				if host == r.active {
+				if host == r.active && !r.unexported {
 					right = a.right
 				}
 				all = append(all, fact{

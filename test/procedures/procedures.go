@@ -3,6 +3,7 @@ package procedures
 import (
 	"cmp"
 	"flag"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -114,25 +115,22 @@ func (r *tree) addChildren() {
 	r.settings = append(r.settings, setting{
 		name:   "new children",
 		access: []access{{staff, "hr/new", nothing}, {staff, "docs/new", reads}, {staff, "vm/new", "0"}},
-		sights: []sight{{activeHost, "policy srv/ledger/new; policy srv/hr/new", "1h:all,400d:1d 1h:all,40d:1d"}},
+	}, setting{
+		name:   "policies of new children",
+		sights: []sight{{activeHost, "policy srv/ledger/new; policy srv/hr/new", ownPolicy + " " + groupPolicy}},
 	})
 }
 
 // recoverMember follows "A lost dataset" for the members that have settings of their own.
 func (r *tree) recoverMember() {
 	lost := []string{"hr", "docs", "ledger", "small"}
-	// Without bookmarks, the active dataset has a hold for each copy.
-	r.sh(s1, `copies=$(for m in `+strings.Join(lost, " ")+` hr/pay; do tarn -q replica list --share srv/$m; done)
-		systemctl stop tarn-agent
-		for m in `+strings.Join(lost, " ")+`; do
-			all=$(zfs list -rH -t snapshot -o name tank/srv/$m)
-			for copy in $copies; do zfs release tarn.step.$copy $all 2>/dev/null || true; done
-			zfs destroy -r tank/srv/$m
-		done
-		systemctl start tarn-agent`)
+	for _, m := range lost {
+		r.sh(s1, "zfs set tarn:exclude=on tank/srv/"+m)
+	}
 	for _, m := range lost {
 		do := strings.NewReplacer("NAME", m).Replace
 		r.until(s1, do("tarn share list && ! tarn share show srv/NAME"))
+		r.until(s1, do("umount -l /tank/srv/NAME || true; zfs destroy -r tank/srv/NAME"))
 		r.until(s1, do("tarn recover srv/NAME --from s2 --into tank/NAME"))
 		r.sh(s1, do("tarn share unmanage NAME --wait"))
 		// zfs-fuse is busy for a moment after an unmount.
@@ -169,7 +167,7 @@ func (r *tree) joins(host, invitation string) {
 func (r *tree) drain() {
 	r.joins(s3, "tarn setup --invite")
 	r.sh(s1, "tarn host drain s1 --dry-run 2>&1 | grep 'tank/srv/cache below it has no copy'")
-	r.until(s1, "zfs unmount tank/srv/cache || true; zfs rename tank/srv/cache tank/cache")
+	r.until(s1, "umount -l /tank/srv/cache || true; zfs rename tank/srv/cache tank/cache")
 	r.sh(s1, "tarn replica delete srv/s1#usb --yes --wait; tarn host drain s1")
 	r.differs("local copy", "deleted")
 	r.until(s1, "! zfs list tank/srv")
@@ -200,7 +198,8 @@ func (r *tree) recoverFromOffsite() {
 	_, advice, _ := strings.Cut(r.sh(s3, "tarn restore /root/safe/backup --ca /root/safe"), "address is new:\n")
 	r.sh(box, strings.Split(advice, "\n")[0])
 	r.until(s3, "tarn offsite recover "+box)
-	r.differs("local copy", "")
+	r.differs("local copy", "s1#usb count as lost")
+	r.differs("denied client", "repeat the denials since its backup")
 }
 
 func (r *tree) upgrade() {
@@ -211,11 +210,18 @@ func (r *tree) upgrade() {
 	r.until(s1, "tarn status >/tmp/status && ! grep 'command version' /tmp/status")
 }
 
-// leave ends tarn on the active host. Its settings and copies end with it, and the plan has the exports that take their place.
+// leave ends tarn on the active host. Its plan has lines for /etc/exports, which only the kernel's server reads.
 func (r *tree) leave() {
-	r.sh(s1, "tarn setup --leave --yes")
+	plan := r.sh(s1, "tarn setup --leave --yes")
 	r.hosts = []string{s1}
-	r.differs("policies", "")
-	r.differs("local copy", "usb/srv")
-	r.differs("taken off-site copy", "")
+	for _, name := range []string{"policies", "policies of new children", "local copy", "taken off-site copy"} {
+		r.differs(name, "share srv ends in the cluster")
+	}
+	if r.Kernel {
+		lines := regexp.MustCompile(`(?m)^  /tank/.*$`).FindAllString(plan, -1)
+		r.sh(s1, "echo '"+strings.Join(lines, "\n")+"' >>/etc/exports; exportfs -ra")
+		return
+	}
+	r.hasSaid("NFS clients lose their access")
+	r.unexported = true
 }

@@ -14,6 +14,9 @@ const (
 	asNobody = "65534"
 )
 
+// The policies keep the hand-made snapshots, as the plan of tarn replicate advises.
+const groupPolicy, ownPolicy = "1h:all,40d:1d,keep:by-hand", "1h:all,400d:1d,keep:by-hand"
+
 // setting is something that a person gives the tree tank/srv, and how users see it.
 type setting struct {
 	name string
@@ -91,9 +94,9 @@ var settings = []setting{
 	},
 	{
 		name: "policies", datasets: []string{"ledger"},
-		flags:  "--keep 1h:all,40d:1d",
-		after:  "tarn share set srv/ledger --keep 1h:all,400d:1d",
-		sights: []sight{{activeHost, "policy srv/team; policy srv/ledger", "1h:all,40d:1d 1h:all,400d:1d"}},
+		flags:  "--keep " + groupPolicy,
+		after:  "tarn share set srv/ledger --keep " + ownPolicy,
+		sights: []sight{{activeHost, "policy srv/team; policy srv/ledger", groupPolicy + " " + ownPolicy}},
 	},
 	{
 		name: "quotas", datasets: []string{"small"},

@@ -47,7 +47,9 @@ type tree struct {
 	// hosts are the servers at home that run.
 	hosts  []string
 	active string
-	token  string // that was printed last
+	// unexported is set once the active host has no exports.
+	unexported bool
+	token      string // that was printed last
 	// said has the output of the present procedure.
 	said string
 	// told has the facts that were found wrong.
@@ -188,8 +190,13 @@ func (r *tree) status() string {
 // differs takes a setting out of the fingerprint, if the procedure has said so in these words.
 func (r *tree) differs(name, words string) {
 	r.t.Helper()
-	if !strings.Contains(r.said, words) {
-		r.t.Errorf("the setting %q ends, and nothing has said %q", name, words)
-	}
+	r.hasSaid(words)
 	r.settings = slices.DeleteFunc(r.settings, func(s setting) bool { return s.name == name })
+}
+
+func (r *tree) hasSaid(words string) {
+	r.t.Helper()
+	if !strings.Contains(r.said, words) {
+		r.t.Errorf("a setting ends, and nothing has said %q", words)
+	}
 }
