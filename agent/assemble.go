@@ -26,7 +26,8 @@ func (a *Agent) assemble() (err error) {
 	a.workers = workers.NewSet(a.cfg.Layout())
 	a.nfs = newNFSServer(a.cfg, a.workers, a.wake.report)
 	a.reports = newReports(a.nfs.report, a.wake.report)
-	if a.places, err = openPlaces(a.cfg, a.storage.Storage, a.workers); err != nil {
+	exports := func() hostparts.Exporter { return a.exports } // root calls it only for a replica that is served
+	if a.places, err = openPlaces(a.cfg, a.storage.Storage, a.workers, exports); err != nil {
 		return err
 	}
 	a.ways, a.binds = newWays(a.cfg, a.places, a.workers)

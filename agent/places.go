@@ -24,11 +24,12 @@ func newWays(cfg Config, root foreign.Tender, replicas foreign.Replicas) (*forei
 }
 
 // openPlaces returns the record of places: the helper's, or the agent's own.
-func openPlaces(cfg Config, storage hostparts.Storage, replicas workers.View) (rootRecord, error) {
+func openPlaces(cfg Config, storage hostparts.Storage, replicas workers.View, exports func() hostparts.Exporter) (rootRecord, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
 	}
 	settings := hostparts.PlaceConfig(cfg, storage)
+	settings.Unexported = hostparts.Unexported(cfg, exports)
 	settings.Taken = func() (dirs []string) {
 		for _, as := range replicas.Assignments() {
 			if cfg.Layout().Place(as) == "" {

@@ -58,9 +58,10 @@ func (tx *txn) reshape(group *tarnv1.Share, change func() *Error) *Error {
 func (tx *txn) moveBelow(m *tarnv1.Share, was standing) {
 	group, _ := tx.s.Share(m.GetGroupId())
 	next := changeShare(m)
+	before := tx.s.withOwnRules(m, was.rules)
 	switch {
-	case !extraspec.InheritsRules(m.GetExtraSpecs()) || covers(was.rules, tx.s.RulesInForce(tx.s.AccessFrom(m))):
-	case covers(was.rules, tx.s.RulesInForce(group)):
+	case !extraspec.InheritsRules(m.GetExtraSpecs()) || covers(before, tx.s.RulesInForce(m)):
+	case covers(before, tx.s.withOwnRules(m, tx.s.RulesInForce(group))):
 		setOwnSpec(next, extraspec.InheritRulesKey, extraspec.InheritUndecided)
 	default:
 		setOwnSpec(next, extraspec.InheritRulesKey, "false")
@@ -80,6 +81,13 @@ func (tx *txn) moveBelow(m *tarnv1.Share, was standing) {
 	tx.follow(tx.saveShare(m, next), false)
 }
 
+// withOwnRules returns the rules that a member would have if it inherited these. A more specific inherited rule outranks
+// one of its own, so only the two together tell who has access.
+func (s *state) withOwnRules(m *tarnv1.Share, inherited []*tarnv1.AccessRule) []*tarnv1.AccessRule {
+	own := slices.DeleteFunc(slices.Collect(s.AccessRulesOfShare(m.GetId())), (*tarnv1.AccessRule).GetDenied)
+	return slices.Concat(inherited, own) // of two rules for the same clients, grantsOf takes the later
+}
+
 // keepMembersAsTheyAre takes the step to Version15. A member whose access would change stays with that of its group until a
 // person decides, and one whose policy would change gets the present one as its own.
 func (tx *txn) keepMembersAsTheyAre() {
@@ -91,7 +99,7 @@ func (tx *txn) keepMembersAsTheyAre() {
 		group, _ := tx.s.Share(m.GetGroupId())
 		next := changeShare(m)
 		differs := func(key string) bool { return tx.s.specsBelow(group, next)[key] != m.GetExtraSpecs()[key] }
-		ofAbove, ofGroup := tx.s.RulesInForce(above), tx.s.RulesInForce(group)
+		ofAbove, ofGroup := tx.s.withOwnRules(m, tx.s.RulesInForce(above)), tx.s.withOwnRules(m, tx.s.RulesInForce(group))
 		sameAccess := covers(ofAbove, ofGroup) && covers(ofGroup, ofAbove) && !slices.ContainsFunc(extraspec.MappingKeys(), differs)
 		if !sameAccess && extraspec.InheritsRules(m.GetExtraSpecs()) {
 			setOwnSpec(next, extraspec.InheritRulesKey, extraspec.InheritUndecided)

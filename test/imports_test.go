@@ -141,7 +141,7 @@ var arrows = map[string][]string{
 	"agent/units":       {"zfs"},
 	"agent/treediff":    {"agent/inplace", "agent/inventory", "agent/naming", "proto/tarn/v1", "zfs"},
 	"agent/pools": {
-		"agent/binds", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/replicate", "agent/retention",
+		"agent/properties", "agent/binds", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/replicate", "agent/retention",
 		"proto/tarn/v1", "zfs",
 	},
 	"agent/privsep": {

@@ -42,7 +42,6 @@ func Fence(ctx context.Context, dataset string) error {
 	if KernelModule() { // a stuck mount must not keep the dataset writable
 		defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop()
 	}
-	before, unread := mounts.Read()
 	inside, outside := mountsBelow(dataset)
 	below := detachAll(ctx, inside, anyMount)
 	inUse, err := detachInTime(ctx, dataset, anyMount)
@@ -52,8 +51,7 @@ func Fence(ctx context.Context, dataset string) error {
 		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))
 	}
 	outside, unknown := withoutSpared(ctx, outside)
-	err = errors.Join(unread, below, err, unknown, detachAll(ctx, outside, anyMount))
-	return errors.Join(err, killWriters(ctx, slices.Concat([]string{dataset}, inside, outside), before))
+	return errors.Join(below, err, unknown, detachAll(ctx, outside, anyMount), killWriters(ctx, dataset))
 }
 
 // PropSpared is a user property. Fence leaves the datasets that have or inherit it mounted, unless they are mounted
@@ -143,6 +141,7 @@ func detach(dataset string, which selection) (inUse string, err error) {
 	list := which.of(dataset, table)
 	var errs []error
 	for _, l := range slices.Backward(list) {
+		detached.Store(dataset, detachedMount{l.device, time.Now()})
 		busy, err := detachMount(l)
 		if busy {
 			inUse = l.device

@@ -88,7 +88,7 @@ func TestFenceKillsOnlyWhomItCannotStop(t *testing.T) {
 	ok(t, err)
 	pool, ctx := realzfs.NewPool(t, 256), t.Context()
 	h := open(t, pool)
-	for _, name := range []string{"f", "f/child", "other", "contained"} {
+	for _, name := range []string{"f", "f/child", "f/excluded", "other", "contained"} {
 		ok(t, h.Create(ctx, pool.Name+"/"+name, map[string]string{zfs.PropCanMount: "on"}, true))
 		ok(t, os.WriteFile(pool.Dir+"/"+name+"/db", make([]byte, 4096), 0o644))
 	}
@@ -99,6 +99,7 @@ func TestFenceKillsOnlyWhomItCannotStop(t *testing.T) {
 	programs := []program{
 		{"f", "maps", "app", true},
 		{"f/child", "maps", "app", true},
+		{"f/excluded", "maps", "app", false},
 		{"f", "opens", "app", !realzfs.Kernel()},
 		{"f", "reads", "app", false},
 		{"f", "copies", "app", false},
@@ -132,12 +133,13 @@ func TestFenceKillsOnlyWhomItCannotStop(t *testing.T) {
 	if realzfs.Kernel() { // as an agent does that stops by itself
 		ok(t, syscall.Unmount(pool.Dir+"/contained", 0))
 	}
-	ok(t, zfs.Fence(ctx, pool.Name+"/f"))
-	ok(t, zfs.Fence(ctx, pool.Name+"/contained"))
+	for _, name := range []string{"f", "f/child", "contained"} {
+		ok(t, zfs.Fence(ctx, pool.Name+"/"+name))
+	}
 	for _, end := range ends {
 		end()
 	}
-	for _, name := range []string{"f/child", "f"} {
+	for _, name := range []string{"f/child", "f/excluded", "f"} {
 		ok(t, h.Unmount(ctx, pool.Name+"/"+name, false))
 	}
 }

@@ -117,10 +117,9 @@ func FenceWritable(ctx context.Context, dataset string) error {
 	wasWritable := selection(func(m *mounts.Mount) bool { return open[m.ID] })
 	own := wasWritable.of(dataset, table)
 	if len(own) == 0 {
-		return errors.Join(unread, readOnly(), killWriters(ctx, []string{dataset}, table))
+		return errors.Join(unread, readOnly(), killWriters(ctx, dataset))
 	}
 	defer time.AfterFunc(detachPatience, func() { _ = readOnly() }).Stop() // a stuck mount must not keep it writable
 	inside, _ := mountsBelow(dataset)
-	all := append(inside, dataset)
-	return errors.Join(detachAll(ctx, all, wasWritable), readOnly(), killWriters(ctx, all, table))
+	return errors.Join(detachAll(ctx, append(inside, dataset), wasWritable), readOnly(), killWriters(ctx, dataset))
 }

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
+	"time"
 
 	"tarn/internal/mounts"
 )
@@ -18,13 +20,31 @@ import (
 // writerHunts lets the fences of many datasets share one pass over the processes. Its names are datasets and devices.
 var writerHunts = batcher[struct{}]{run: huntWriters, limit: commandLimit, deadline: fenceDeadline}
 
-// killWriters kills the processes that can still write to fenced datasets. before has the mounts that the fence has removed.
-func killWriters(ctx context.Context, datasets []string, before mounts.Table) error {
+// detached has the mounts that fences have removed, by dataset. The fence of a dataset needs their devices, also if an
+// earlier attempt or the fence of its parent has removed them.
+var detached sync.Map
+
+type detachedMount struct {
+	device string
+	at     time.Time
+}
+
+// detachedFor is how long a detachedMount counts. Another file system gets its device once it is closed.
+const detachedFor = time.Minute
+
+// killWriters kills the processes that can still write to a fenced dataset. Those below it have fences of their own, or no
+// copy that could take over.
+func killWriters(ctx context.Context, dataset string) error {
 	ctx, cancel := context.WithTimeout(ctx, fenceDeadline)
 	defer cancel()
-	if _, _, err := writerHunts.do(ctx, append(devicesOf(datasets, before), datasets...)...); err != nil {
-		return &Error{Op: "fence", Object: datasets[0], Class: ErrHung, Text: "the search for programs that write to it has not ended"}
+	names := []string{dataset}
+	if m, ok := detached.Load(dataset); ok && time.Since(m.(detachedMount).at) < detachedFor {
+		names = append(names, m.(detachedMount).device)
 	}
+	if _, _, err := writerHunts.do(ctx, names...); err != nil {
+		return &Error{Op: "fence", Object: dataset, Class: ErrHung, Text: "the search for programs that write to it has not ended"}
+	}
+	detached.Delete(dataset)
 	return nil
 }
 

@@ -3,6 +3,7 @@
 package barrier
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -17,27 +18,31 @@ import (
 // Its owner does not count, since tarn mounts a copy below a user's directory only with root's consent.
 type Barrier struct {
 	Dir string
-	// Group is the id of the group that can pass, or "".
+	// Group is the id of the group that can pass all the way, or "".
 	Group string
 }
 
-// Above returns the barrier of a mountpoint. It needs no rights, since it does not look behind the first one.
-func Above(mountpoint string) Barrier {
+// Above returns the barrier of a mountpoint. It needs no rights: where it cannot look further, no group passes.
+func Above(mountpoint string) (found Barrier) {
 	at := "/"
 	for name := range strings.SplitSeq(path.Dir(mountpoint), "/") {
 		at = path.Join(at, name)
 		var st syscall.Stat_t
+		err := syscall.Stat(at, &st)
+		group := strconv.FormatUint(uint64(st.Gid), 10)
 		switch {
-		case syscall.Stat(at, &st) != nil: // a mount makes it, open to all
-			return Barrier{}
+		case errors.Is(err, fs.ErrNotExist): // a mount makes it, open to all
+			return found
+		case err != nil:
+			return Barrier{Dir: found.Dir}
 		case st.Mode&syscall.S_IXOTH != 0:
-		case st.Mode&syscall.S_IXGRP != 0:
-			return Barrier{Dir: at, Group: strconv.FormatUint(uint64(st.Gid), 10)}
-		default:
-			return Barrier{Dir: at}
+		case st.Mode&syscall.S_IXGRP == 0, found.Dir != "" && found.Group != group:
+			return Barrier{Dir: cmp.Or(found.Dir, at)}
+		case found.Dir == "":
+			found = Barrier{Dir: at, Group: group}
 		}
 	}
-	return Barrier{}
+	return found
 }
 
 // String returns the form that Parse reads. It is empty for an open way.

@@ -35,6 +35,14 @@ func TestFirstClosedDirectoryIsTheBarrier(t *testing.T) {
 	}
 }
 
+func TestGroupDoesNotPassAStricterDirectoryBehindTheFirst(t *testing.T) {
+	dir := openDir(t, "home/ann/docs")
+	err := errors.Join(os.Chmod(dir+"/home", 0o750), os.Chmod(dir+"/home/ann", 0o700))
+	if got := Above(dir + "/home/ann/docs"); err != nil || got != (Barrier{Dir: dir + "/home"}) {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
 func TestCopyKeepsOutAllThatItsSourceDoes(t *testing.T) {
 	for _, c := range []struct {
 		own, source string

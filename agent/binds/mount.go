@@ -23,8 +23,13 @@ var (
 // mount makes the bind mount from own, the mount of its dataset. It follows no symbolic link, since clients may have
 // planted one.
 func (b Bind) mount(table mounts.Table, own mounts.Mount) error {
-	if there, taken := table.At(b.Dir); taken && !b.isStandIn(there) && there.Source != b.Over {
+	switch there, taken := table.At(b.Dir); {
+	case taken && !b.isStandIn(there) && there.Source != b.Over:
 		return errDirReused
+	case b.isStandIn(there) && strings.HasSuffix(there.Root, "//deleted"): // nothing can be mounted on a removed directory
+		if err := unix.Unmount(b.Dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
+			return &os.PathError{Op: "umount", Path: b.Dir, Err: err}
+		}
 	}
 	target, err := openPath(b.Dir)
 	if errors.Is(err, unix.ENOENT) {

@@ -77,7 +77,9 @@ func Run(ctx context.Context, cfg conf.Config, o Options) error {
 			return err
 		}
 		defer storage.Close() //nolint:errcheck // the process ends
-		if serve.Policy.Places, err = hostparts.OpenRecordOfPlaces(cfg, hostparts.PlaceConfig(cfg, storage)); err != nil {
+		places := hostparts.PlaceConfig(cfg, storage)
+		places.Unexported = hostparts.Unexported(cfg, func() hostparts.Exporter { return exporter })
+		if serve.Policy.Places, err = hostparts.OpenRecordOfPlaces(cfg, places); err != nil {
 			return err
 		}
 		group.Go(func() error { return exporter.Run(ctx) })

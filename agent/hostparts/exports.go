@@ -3,6 +3,7 @@ package hostparts
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -15,6 +16,7 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/replicate"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // Exporter serves shares to clients. Run keeps the necessary servers running until its context ends.
@@ -126,4 +128,22 @@ func KernelConfig(settings conf.ExportConfig) export.KernelConfig {
 // HasPaths reports whether the host's datasets are in the kernel's table of mounts.
 func HasPaths(cfg conf.Config) bool {
 	return cfg.Storage == conf.StorageZFS && cfg.ListUsers == nil
+}
+
+// Unexported returns inplace.Config.Unexported for a host's NFS server. Only NFS-Ganesha exports excluded datasets.
+func Unexported(cfg conf.Config, server func() Exporter) func(context.Context, string, func() error) error {
+	if cfg.Export.Server != conf.ExportGanesha {
+		return nil
+	}
+	return func(ctx context.Context, dir string, unmount func() error) error {
+		err := server().Remove(ctx, dir)
+		if err == nil {
+			err = unmount()
+		}
+		if err != nil {
+			_, _, open := server().Apply(ctx, dir, &tarnv1.Exports{Cover: true}, true)
+			return errors.Join(err, open)
+		}
+		return nil
+	}
 }

@@ -1,6 +1,7 @@
 package inplace
 
 import (
+	"errors"
 	"path/filepath"
 
 	"tarn/internal/mountpoint"
@@ -20,6 +21,17 @@ func CoverAll(dir string) error {
 		dirs = append(dirs, r.covered()...)
 	}
 	return mountpoint.Cover(dirs...)
+}
+
+// UncoverPool removes the covers of the record in dir that belong to the datasets of a pool.
+func UncoverPool(dir, pool string) error {
+	all, err := load[Record](filepath.Join(dir, recordFile))
+	for _, r := range all {
+		if within(r.Dataset, pool) {
+			err = errors.Join(err, mountpoint.Uncover(r.sealed()))
+		}
+	}
+	return err
 }
 
 // covered returns the directory that gets a cover for a record, if there is one.

@@ -129,6 +129,24 @@ func (s *Store) deferMount(ctx context.Context, p Place) error {
 	return s.cfg.Engine.Set(ctx, p.Dataset, map[string]string{zfs.PropCanMount: "noauto"})
 }
 
+// unmountExcluded implements UnmountExcluded. It tries only once, since clients can enter the dataset during an attempt.
+func (s *Store) unmountExcluded(ctx context.Context, p Place) error {
+	if _, claimed := s.Of(p.Dataset); claimed || !s.hasOuterFellow(p) {
+		return nil
+	}
+	d, err := s.cfg.Engine.Dataset(ctx, p.Dataset)
+	if err != nil || d.Local(naming.Exclude) != naming.ExcludeAndUnmount {
+		return err
+	}
+	unmount := func() error { return s.cfg.Engine.Unmount(ctx, d.Name, false) }
+	if s.cfg.Unexported == nil {
+		err = unmount()
+	} else {
+		err = s.cfg.Unexported(ctx, d.Mountpoint, unmount)
+	}
+	return errors.Join(err, s.cfg.Engine.Set(ctx, d.Name, map[string]string{naming.Exclude: "on"}))
+}
+
 func isDeferred(d zfs.Dataset) bool {
 	return d.Local(naming.MarkDeferred) != "" && (d.Local(naming.MarkReplica) == "" || d.Local(naming.MarkSource) != "") && d.CanMount != "off"
 }

@@ -24,7 +24,9 @@ func (s *Store) container(ctx context.Context, p Place) (d zfs.Dataset, ok bool,
 		return d, false, err
 	}
 	ok, err = s.holdsOnlyTree(ctx, p)
-	return properties.Described(own), ok, err
+	d = properties.Described(own)
+	d.Name = p.Dataset
+	return d, ok, err
 }
 
 // liftQuotas implements LiftQuotas.
@@ -47,7 +49,10 @@ func (s *Store) setQuotas(ctx context.Context, p Place) error {
 	}
 	waiting := properties.Waiting(d)
 	for name, assignment := range waiting.Each() {
-		refused := s.cfg.Engine.Set(ctx, p.Dataset, assignment)
+		refused := waiting.CheckHistory(ctx, s.cfg.Engine, d, name)
+		if refused == nil {
+			refused = s.cfg.Engine.Set(ctx, p.Dataset, assignment)
+		}
 		if err = errors.Join(err, refused); refused == nil {
 			delete(waiting, name)
 		}

@@ -90,6 +90,8 @@ type Config struct {
 	NoPaths bool
 	// Secrets are the directories with tarn's own keys.
 	Secrets []string
+	// Unexported runs unmount while the NFS server does not keep a directory busy. Optional.
+	Unexported func(ctx context.Context, dir string, unmount func() error) error
 	// Taken returns the mountpoints of further replicas. Optional.
 	Taken func() []string
 	// Unsealed is called if the directory below a mountpoint cannot be sealed. If it is nil, none is sealed.

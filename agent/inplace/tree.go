@@ -53,6 +53,8 @@ const (
 	SetQuotas Op = "set-quotas"
 	// Defer keeps ZFS from mounting Place.Dataset, which is excluded, before the member that it lies in.
 	Defer Op = "defer"
+	// UnmountExcluded unmounts Place.Dataset, which is excluded, if root has asked for that.
+	UnmountExcluded Op = "unmount"
 	// Spare keeps Place.Dataset, which has no copy, from inheriting tarn's properties, unless it is mounted in the tree.
 	Spare Op = "spare"
 	// Cover and Uncover set and remove the cover of a replica's mountpoint. Mount and Replay need neither.
@@ -89,6 +91,8 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 		return s.setQuotas(ctx, p)
 	case op == Defer:
 		return s.deferMount(ctx, p)
+	case op == UnmountExcluded:
+		return s.unmountExcluded(ctx, p)
 	case op == Spare:
 		return s.spare(ctx, p)
 	case op == Cover:

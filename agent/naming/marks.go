@@ -79,11 +79,14 @@ const Exclude = "tarn:exclude"
 
 // IsOn reports whether a value of Exclude means yes.
 func IsOn(value string) bool {
-	return slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(value))
+	return slices.Contains([]string{"on", "true", "yes", "1", ExcludeAndUnmount}, strings.ToLower(value))
 }
 
 // MarkFenced is on a dataset that was fenced with its group before it could become a member.
 const MarkFenced = "tarn:fenced"
+
+// ExcludeAndUnmount, as a dataset's own value of Exclude, also asks tarn to unmount it once. NFS-Ganesha keeps it busy otherwise.
+const ExcludeAndUnmount = "unmount"
 
 // ExcludeFiles, as a container's own value of Exclude, says that its files need no copy.
 const ExcludeFiles = "files"

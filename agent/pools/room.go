@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tarn/agent/inventory"
+	"tarn/agent/properties"
 	"tarn/agent/retention"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -24,10 +25,9 @@ const (
 	// roomSoon is the interval after a removal or a new shortage. The copies answer a roll call within it.
 	roomSoon = time.Second
 	// A pool's reserve of free space is leastReserve or 1/reserveShare of its size, whichever is
-	// larger. That of a quota is 1/quotaShare of it.
+	// larger. That of a quota is 1/properties.QuotaShare of it.
 	leastReserve = 1 << 30
 	reserveShare = 20
-	quotaShare   = 3
 	// shedPatience is the timeout of one call of Shed.
 	shedPatience = 30 * time.Second
 	// maxShortages limits the shortages in a report.
@@ -158,7 +158,7 @@ func (r *Room) measure(ctx context.Context, replicas []Shedder) (map[string]spac
 	}
 	pool, err := r.measurePool(ctx, above[0])
 	limited := slices.DeleteFunc(slices.Clone(above[1:]), func(d zfs.Dataset) bool { return d.Quota == 0 })
-	tight := pool.free < pool.reserve || slices.ContainsFunc(limited, func(d zfs.Dataset) bool { return d.Quota-d.Used < d.Quota/quotaShare })
+	tight := pool.free < pool.reserve || slices.ContainsFunc(limited, func(d zfs.Dataset) bool { return d.Quota-d.Used < d.Quota/properties.QuotaShare })
 	if err != nil || !tight && !slices.ContainsFunc(replicas, func(x Shedder) bool { _, quota := x.Limits(); return quota }) {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func belowReserve(pool space, list []zfs.Dataset, replicas []Shedder) map[string
 	all, listed := map[string]space{"": pool}, make(map[string]zfs.Dataset, len(list))
 	for _, d := range list {
 		if listed[d.Name] = d; d.Quota > 0 {
-			all[d.Name] = space{quota: d.Name, free: max(0, d.Quota-d.Used), reserve: d.Quota / quotaShare}
+			all[d.Name] = space{quota: d.Name, free: max(0, d.Quota-d.Used), reserve: d.Quota / properties.QuotaShare}
 		}
 	}
 	maps.DeleteFunc(all, func(_ string, s space) bool { return s.free >= s.reserve })

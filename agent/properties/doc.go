@@ -2,6 +2,6 @@
 // matches the active replica, and which quotas a replica has to remember. Package zfs has the table of the
 // properties that are replicated.
 //
-// All functions are pure. Values from another host are untrusted: one that the table does not allow
+// All functions but Quotas.CheckHistory are pure. Values from another host are untrusted: one that the table does not allow
 // is never set. It may import zfs.
 package properties

@@ -2,6 +2,8 @@ package properties
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -147,10 +149,40 @@ func ShareQuotas(d zfs.Dataset, inTree bool) Quotas {
 	return q
 }
 
+// QuotaShare sets the reserve of a quota: snapshots are removed early while less than 1/QuotaShare of it is free, and
+// less than they take.
+const QuotaShare = 3
+
+// ErrCutsHistory refuses a quota that would have snapshots removed early. A copy may have states that no other replica has.
+var ErrCutsHistory = errors.New("it would cut this replica's history, which counts towards it")
+
+// Lister lists a dataset and those below it.
+type Lister interface {
+	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
+}
+
+// CheckHistory returns ErrCutsHistory if that holds for the property name of q on d.
+func (q Quotas) CheckHistory(ctx context.Context, e Lister, d zfs.Dataset, name string) error {
+	free := q[name] - d.Used
+	if name != zfs.PropQuota || free >= q[name]/QuotaShare {
+		return nil
+	}
+	all, err := e.Datasets(ctx, d.Name)
+	var history int64
+	for _, below := range all {
+		history += below.SnapshotsUsed
+	}
+	if history > 0 && free < history {
+		return ErrCutsHistory
+	}
+	return err
+}
+
 // Described returns what the functions of this file read of a dataset whose properties are own.
 func Described(own zfs.Properties) zfs.Dataset {
 	return zfs.Dataset{
 		Quota: bytesOf(own[zfs.PropQuota].Value), RefQuota: bytesOf(own[zfs.PropRefQuota].Value),
 		Reservation: bytesOf(own[zfs.PropReservation].Value), RefReservation: bytesOf(own[zfs.PropRefReservation].Value), User: own,
+		Used: bytesOf(own["used"].Value),
 	}
 }

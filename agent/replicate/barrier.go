@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"tarn/agent/barrier"
@@ -49,6 +50,14 @@ func (s *state) sourceBarrier() barrier.Barrier {
 // tooOpen reports whether accounts would reach this secondary that do not reach the active replica.
 func (s *state) tooOpen() bool {
 	return s.following() && s.ownDir() != "" && !s.localAccess && !s.barrier.Matches(s.sourceBarrier())
+}
+
+// lacksForPromotion is differing, and the barrier of a promotion's target. Until then a copy without one only stays unmounted.
+func (s *state) lacksForPromotion() []string {
+	if s.isTarget() && s.tooOpen() {
+		return append(slices.Clone(s.differing()), "protection by "+s.sourceBarrier().Dir)
+	}
+	return s.differing()
 }
 
 // raiseBarrier closes the directory that was made for a new copy. Those of older copies may be in use.

@@ -114,9 +114,13 @@ func (w *Worker) despiteQuotas(ctx context.Context, snapshot func() error) error
 func (w *Worker) setQuotas(ctx context.Context) error {
 	w.s.touched = true
 	var refused error
-	for name, assignment := range w.s.waitingQuotas().Each() {
-		err := w.cfg.Engine.Set(ctx, w.l.dataset(), assignment)
-		if err != nil && !lacksRoom(err) && !refusedValue(err) {
+	waiting := w.s.waitingQuotas()
+	for name, assignment := range waiting.Each() {
+		err := waiting.CheckHistory(ctx, w.cfg.Engine, *w.s.f.ds, name)
+		if err == nil {
+			err = w.cfg.Engine.Set(ctx, w.l.dataset(), assignment)
+		}
+		if isRefusal := lacksRoom(err) || refusedValue(err) || errors.Is(err, properties.ErrCutsHistory); err != nil && !isRefusal {
 			return err
 		}
 		if name == zfs.PropRefQuota && lacksRoom(err) {

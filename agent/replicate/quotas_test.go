@@ -149,3 +149,32 @@ func TestFullDatasetStaysFull(t *testing.T) {
 		return b.hasQuotas("quota=3221225472,refquota=1048576", none)() && b.report().GetError() == nil
 	})
 }
+
+// longHistory gives each dataset 2.5 GiB of snapshots.
+type longHistory struct{ testStorage }
+
+func withLongHistory(d zfs.Dataset) zfs.Dataset {
+	d.SnapshotsUsed = 5 << 29
+	d.Used += d.SnapshotsUsed
+	return d
+}
+
+func (s longHistory) Dataset(ctx context.Context, name string) (zfs.Dataset, error) {
+	d, err := s.testStorage.Dataset(ctx, name)
+	return withLongHistory(d), err
+}
+
+func (s longHistory) Datasets(ctx context.Context, root string) ([]zfs.Dataset, error) {
+	all, err := s.testStorage.Datasets(ctx, root)
+	for i := range all {
+		all[i] = withLongHistory(all[i])
+	}
+	return all, err
+}
+
+func TestQuotaDoesNotCutTheHistoryOfAPromotedCopy(t *testing.T) {
+	c, a, b := treeOn(t, func(t *testing.T, i int) testStorage { return longHistory{inMemory(t, i)} })
+	c.activate(b, a, 2, c.demote(a, b, 1))
+	c.until("it is told", func() bool { return strings.Contains(b.report().GetError().GetMessage(), "cut this replica's history") })
+	c.until("it waits", b.hasQuotas(none, "quota=3221225472"))
+}

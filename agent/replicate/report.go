@@ -50,7 +50,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		Ready: w.ready(), Exports: w.exports.paths, RuleErrors: w.exports.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides), Damaged: w.s.damage != nil,
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use.found,
-		DifferingProperties: w.s.differing(), EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
+		DifferingProperties: w.s.lacksForPromotion(), EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
 		CheckedOpId: w.checkedOp(),
 	}
 	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {

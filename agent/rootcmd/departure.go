@@ -213,6 +213,9 @@ func ReturnBinds(cfg conf.Config) error { return binds.Return(cfg.RootDir()) }
 // CoverShares makes the paths of the shares in place that are not mounted give an error. It requires root.
 func CoverShares(cfg conf.Config) error { return inplace.CoverAll(cfg.RootDir()) }
 
+// UncoverPool undoes CoverShares for a pool that is to be exported.
+func UncoverPool(cfg conf.Config, pool string) error { return inplace.UncoverPool(cfg.RootDir(), pool) }
+
 // ForgetBackups ends the agent's rights to all sources of backups. It requires root, and a helper that is stopped.
 func ForgetBackups(cfg conf.Config) error { return inplace.ForgetSources(cfg.RootDir()) }
 

@@ -162,11 +162,18 @@ func (t *Trees) setQuotas(ctx context.Context, group *tarnv1.Assignment, contain
 	return err
 }
 
-// deferMounts has tarn, and not the boot, mount the excluded datasets that lie in members.
-func (t *Trees) deferMounts(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset) (err error) {
+// tendExcluded has tarn, and not the boot, mount the excluded datasets that lie in members. It unmounts those that ask for it.
+func (t *Trees) tendExcluded(ctx context.Context, group *tarnv1.Assignment, excluded []zfs.Dataset) (err error) {
 	for _, d := range excluded {
-		if d.CanMount == "on" && d.Mounted && d.Local(naming.MarkReplica) == "" && t.layout.Storage == conf.StorageZFS && t.inMember(d, group) {
-			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, inplace.Defer, inplace.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
+		do := func(op inplace.Op) {
+			err = errors.Join(err, hostparts.UnlessMissing(t.places.Do(ctx, op, inplace.Place{Dataset: d.Name, Tree: group.GetGroupId()})))
+		}
+		switch {
+		case d.Local(naming.MarkReplica) != "" || t.layout.Storage != conf.StorageZFS:
+		case d.Local(naming.Exclude) == naming.ExcludeAndUnmount:
+			do(inplace.UnmountExcluded)
+		case d.CanMount == "on" && d.Mounted && t.inMember(d, group):
+			do(inplace.Defer)
 		}
 	}
 	return err

@@ -197,7 +197,7 @@ func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 	if report.GetWritable() {
 		err = errors.Join(err, t.setQuotas(ctx, group, containers))
 	}
-	return errors.Join(err, t.deferMounts(ctx, group, uncopied))
+	return errors.Join(err, t.tendExcluded(ctx, group, uncopied))
 }
 
 // tellUncopied gives the worker of a group's copy the stays of the members whose first transfer to its pool has not ended.

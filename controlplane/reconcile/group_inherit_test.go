@@ -145,6 +145,20 @@ func TestUpgradeChangesNoMember(t *testing.T) {
 	w.expectAccess("hr/old/x", "ALL 10.0.0.7=RO")
 }
 
+func TestUpgradeKeepsAMemberReadOnly(t *testing.T) {
+	made := groupWorld(t, "a", "a/ro")
+	w := newWorld(t)
+	w.fsm, w.index = raftfsm.New(raftfsm.Config{}), 0
+	for _, cmd := range append([]*raftv1.Command{commandVersion(raftfsm.Version14)}, made.log[1:]...) {
+		w.apply(cmd)
+	}
+	w.admit("", network, rw)
+	w.admit("a", "10.0.0.7", rw)
+	w.admit("a/ro", network, ro)
+	w.must(commandVersion(raftfsm.Version15))
+	w.expectAccess("a/ro", "ROOT 10.0.0.0/24=RO")
+}
+
 // dismiss takes a member out of its group, and returns the settings that stay on its dataset.
 func (w *world) dismiss(name string) *tarnv1.OwnSettings {
 	id := w.named(name).GetId()

@@ -142,7 +142,7 @@ func (l *layout) awaitObstacles(rep *tarnv1.Replica) step {
 		}
 		list := l.listOf(s, part)
 		if child := list.GetForeignChild(); child != "" && !list.GetForeignChildrenEmpty() {
-			return l.blocked("keeps replica %s, since the dataset %s below it has no copy: move that away with `zfs rename`, "+
+			return l.blocked("keeps replica %s, since the dataset %s below it has no copy: move that away with `zfs rename` (with NFS-Ganesha, after `zfs set tarn:exclude=unmount`), "+
 				"or keep both as plain datasets with `tarn replica unmanage %[1]s`", rep.GetId(), child)
 		}
 		if held := list.GetHeldSnapshot(); held != "" {

@@ -9,12 +9,18 @@ import (
 	"strings"
 )
 
-// enabledUnits returns the mount units that systemctl enable has linked in dir.
+// bootTargets are those that each boot of a server reaches (bootup(7)).
+var bootTargets = []string{"local-fs", "sysinit", "basic", "remote-fs", "multi-user", "graphical", "default"}
+
+// enabledUnits returns the mount units that systemctl enable has linked in dir, and that each boot starts.
 func enabledUnits(dir string) (all []FstabLine) {
 	links, required := map[string]string{}, map[string]bool{}
 	for _, kind := range []string{".wants", ".requires"} {
-		found, _ := filepath.Glob(dir + "/*" + kind + "/*.mount") // the pattern is valid
+		found, _ := filepath.Glob(dir + "/*.target" + kind + "/*.mount") // the pattern is valid
 		for _, link := range found {
+			if !slices.Contains(bootTargets, strings.TrimSuffix(path.Base(path.Dir(link)), ".target"+kind)) {
+				continue
+			}
 			name := path.Base(link)
 			links[name] = link
 			required[name] = required[name] || isVital(strings.TrimSuffix(path.Base(path.Dir(link)), ".requires"))
@@ -26,7 +32,7 @@ func enabledUnits(dir string) (all []FstabLine) {
 			file = links[name]
 		}
 		dropIns, _ := filepath.Glob(dir + "/" + strings.ReplaceAll(name, `\`, `\\`) + ".d/*.conf")
-		if set := settingsOf(append([]string{file}, dropIns...)); set["Where"] != "" {
+		if set := settingsOf(append([]string{file}, dropIns...)); set["Where"] != "" && !isConditional(set) {
 			all = append(all, FstabLine{
 				Unit: name, Source: path.Clean(set["What"]), Dir: path.Clean(set["Where"]),
 				Type: set["Type"], Options: strings.Split(set["Options"], ","), Required: required[name],
@@ -34,6 +40,11 @@ func enabledUnits(dir string) (all []FstabLine) {
 		}
 	}
 	return all
+}
+
+// isConditional reports whether systemd may skip a unit with these settings.
+func isConditional(set map[string]string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(set)), func(key string) bool { return strings.HasPrefix(key, "Condition") })
 }
 
 // settingsOf returns the last value of each key in the files of a unit (systemd.syntax(7)).

@@ -210,7 +210,7 @@ func secondPool(s *site) {
 	s.destroyedMemberBack(s1)
 	s1.refuses("tarn pool eject tank", "active replica")
 
-	s1.sh("tarn pool eject usb; echo later | tee -a /tank/photos/file /tank/users/ann/file")
+	s1.sh("systemctl restart tarn-agent; tarn pool eject usb; echo later | tee -a /tank/photos/file /tank/users/ann/file")
 	s1.until("tarn pool list | grep 'usb.*UNAVAIL'")
 	s1.sh("tarn snapshot create photos --name away --wait; tarn access allow photos 192.0.2.0/24 --wait; tarn check; tarn doctor")
 	s1.sh("zfs set tarn:exclude=on tank/users/old; zfs create tank/users/late")

@@ -47,7 +47,7 @@ type fact struct {
 	setting, what   string
 	machine, script string
 	want            string
-	// always is set if the fact keeps somebody out. It must hold at the first look.
+	// always is set if the fact keeps a user out. It must hold at the first look.
 	always bool
 }
 

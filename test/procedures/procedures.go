@@ -125,12 +125,12 @@ func (r *tree) addChildren() {
 func (r *tree) recoverMember() {
 	lost := []string{"hr", "docs", "ledger", "small"}
 	for _, m := range lost {
-		r.sh(s1, "zfs set tarn:exclude=on tank/srv/"+m)
+		r.sh(s1, "zfs set tarn:exclude=unmount tank/srv/"+m)
 	}
 	for _, m := range lost {
 		do := strings.NewReplacer("NAME", m).Replace
 		r.until(s1, do("tarn share list && ! tarn share show srv/NAME"))
-		r.until(s1, do("umount -l /tank/srv/NAME || true; zfs destroy -r tank/srv/NAME"))
+		r.until(s1, do("! mountpoint /tank/srv/NAME && zfs destroy -r tank/srv/NAME"))
 		r.until(s1, do("tarn recover srv/NAME --from s2 --into tank/NAME"))
 		r.sh(s1, do("tarn share unmanage NAME --wait"))
 		// zfs-fuse is busy for a moment after an unmount.
@@ -167,7 +167,8 @@ func (r *tree) joins(host, invitation string) {
 func (r *tree) drain() {
 	r.joins(s3, "tarn setup --invite")
 	r.sh(s1, "tarn host drain s1 --dry-run 2>&1 | grep 'tank/srv/cache below it has no copy'")
-	r.until(s1, "umount -l /tank/srv/cache || true; zfs rename tank/srv/cache tank/cache")
+	r.sh(s1, "zfs set tarn:exclude=unmount tank/srv/cache")
+	r.until(s1, "! mountpoint /tank/srv/cache && zfs rename tank/srv/cache tank/cache")
 	r.sh(s1, "tarn replica delete srv/s1#usb --yes --wait; tarn host drain s1")
 	r.differs("local copy", "deleted")
 	r.until(s1, "! zfs list tank/srv")

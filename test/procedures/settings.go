@@ -57,7 +57,7 @@ type vantage int
 
 const (
 	activeHost vantage = iota
-	// eachHost is for what nobody may see. That holds at all times, and is not waited for.
+	// eachHost is for files that stay hidden. That holds at all times, and is not waited for.
 	eachHost
 	offsiteHost
 )

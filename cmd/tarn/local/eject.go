@@ -47,6 +47,9 @@ func (c *PoolEjectCmd) Run(ctx context.Context, a *App) error {
 		return err
 	}
 	defer lock.Close() //nolint:errcheck // it was not written
+	if err := rootcmd.UncoverPool(*d.agent, c.Pool); err != nil {
+		return command.Fail(command.ExitFailure, "%w", err).Next("`findmnt -S tarn-not-mounted` lists the mounts to remove")
+	}
 	if err := install.ExportPool(ctx, c.Pool); err != nil {
 		return command.Fail(command.ExitFailure, "%w", err).Next("`zpool list` shows whether it is imported, and `zfs mount` which of its datasets are mounted")
 	}
