@@ -166,11 +166,12 @@ func (r *tree) joins(host, invitation string) {
 
 func (r *tree) drain() {
 	r.joins(s3, "tarn setup --invite")
-	r.sh(s1, "tarn host drain s1 --dry-run 2>&1 | grep 'tank/srv/cache below it has no copy'")
+	r.sh(s1, "tarn host drain s1 --dry-run || true")
+	r.hasSaid("tank/srv/cache below it has no copy")
 	r.sh(s1, "zfs set tarn:exclude=unmount tank/srv/cache")
 	r.until(s1, "! mountpoint /tank/srv/cache && zfs rename tank/srv/cache tank/cache")
 	r.sh(s1, "tarn replica delete srv/s1#usb --yes --wait; tarn host drain s1")
-	r.differs("local copy", "deleted")
+	r.differs("local copy", "has a local copy, which stays")
 	r.until(s1, "! zfs list tank/srv")
 	r.active = strings.TrimSpace(r.sh(s2, "copies | awk '{ print $4 }'"))
 	r.check("a drain")
@@ -180,8 +181,9 @@ func (r *tree) drain() {
 func (r *tree) replaceHost() {
 	r.takeOver()
 	r.joins(s3, "tarn setup --invite --lost s1")
+	r.sh(s2, "tarn host replace s1 --to s3 --dry-run || true; tarn replica delete srv/s1#usb --force --yes")
+	r.differs("local copy", "has a local copy, which stays")
 	r.until(s2, "tarn host replace s1 --to s3 --yes")
-	r.differs("local copy", "local copy")
 	r.promote(s3)
 }
 

@@ -197,6 +197,6 @@ func (r *tree) differs(name, words string) {
 func (r *tree) hasSaid(words string) {
 	r.t.Helper()
 	if !strings.Contains(r.said, words) {
-		r.t.Errorf("a setting ends, and nothing has said %q", words)
+		r.t.Errorf("nothing has said %q", words)
 	}
 }
