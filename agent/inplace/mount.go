@@ -174,7 +174,7 @@ func (s *Store) mountAutomatic(ctx context.Context, r Record, below []zfs.Datase
 func (s *Store) mountBeneath(ctx context.Context, r Record, nested bool, list []zfs.Dataset) error {
 	for i := len(list) - 1; i > 0 && !list[0].Mounted; i-- {
 		if d := &list[i]; d.Mounted && strings.HasPrefix(d.Mountpoint, r.mountpoint()+"/") {
-			if err := s.cfg.Engine.Unmount(ctx, d.Name, false); err != nil {
+			if err := s.unmountInner(ctx, *d); err != nil {
 				return err
 			}
 			d.Mounted = false

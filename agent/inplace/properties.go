@@ -134,17 +134,26 @@ func (s *Store) unmountExcluded(ctx context.Context, p Place) error {
 	if _, claimed := s.Of(p.Dataset); claimed || !s.hasOuterFellow(p) {
 		return nil
 	}
-	d, err := s.cfg.Engine.Dataset(ctx, p.Dataset)
-	if err != nil || d.Local(naming.Exclude) != naming.ExcludeAndUnmount {
+	list, err := s.cfg.Engine.Datasets(ctx, p.Dataset)
+	isReplica := func(d zfs.Dataset) bool { return d.Local(naming.MarkReplica) != "" } // it is not given back yet
+	if err != nil || len(list) == 0 || list[0].Local(naming.Exclude) != naming.ExcludeAndUnmount || slices.ContainsFunc(list, isReplica) {
 		return err
 	}
-	unmount := func() error { return s.cfg.Engine.Unmount(ctx, d.Name, false) }
-	if s.cfg.Unexported == nil {
-		err = unmount()
-	} else {
-		err = s.cfg.Unexported(ctx, d.Mountpoint, unmount)
+	for _, d := range slices.Backward(list) {
+		if d.Mounted && within(d.Mountpoint, list[0].Mountpoint) && err == nil {
+			err = s.unmountInner(ctx, d)
+		}
 	}
-	return errors.Join(err, s.cfg.Engine.Set(ctx, d.Name, map[string]string{naming.Exclude: "on"}))
+	return errors.Join(err, s.cfg.Engine.Set(ctx, p.Dataset, map[string]string{naming.Exclude: "on"}))
+}
+
+// unmountInner unmounts a dataset that lies in a member. A member's worker ends its own export.
+func (s *Store) unmountInner(ctx context.Context, d zfs.Dataset) error {
+	unmount := func() error { return s.cfg.Engine.Unmount(ctx, d.Name, false) }
+	if isMember := d.CanMount != "on" && d.Local(naming.MarkReplica) != ""; isMember || s.cfg.Unexported == nil {
+		return unmount()
+	}
+	return s.cfg.Unexported(ctx, d.Mountpoint, unmount)
 }
 
 func isDeferred(d zfs.Dataset) bool {
