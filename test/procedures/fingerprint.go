@@ -51,7 +51,7 @@ type fact struct {
 	always bool
 }
 
-// facts lists what users must see now.
+// facts lists the lines of the present fingerprint.
 func (r *tree) facts() (all []fact) {
 	for _, s := range r.settings {
 		for _, a := range s.access {

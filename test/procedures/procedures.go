@@ -54,7 +54,7 @@ func (r *tree) restart() {
 	r.sh(s1, "systemctl stop tarn-agent tarn-helper tarn-deadman tarn-controlplane; systemctl start tarn-controlplane tarn-agent")
 }
 
-// off cuts the power of a server at home. zfs-fuse forgets what was only synced, so each pool gets a snapshot before.
+// off cuts the power of a server at home. zfs-fuse forgets writes that were only synced, so each pool gets a snapshot before.
 func (r *tree) off(host string) {
 	r.sh(host, "sync; for pool in $(zpool list -H -o name); do zfs snapshot $pool@$(date +%s); done")
 	r.Machines.Off(host)

@@ -37,7 +37,7 @@ type sites int
 
 const (
 	everywhere sites = iota
-	// kernelOnly is for what zfs-fuse lacks, and fuseOnly for what needs a further server.
+	// kernelOnly is for features that zfs-fuse lacks, and fuseOnly for those that need a further server.
 	kernelOnly
 	fuseOnly
 )

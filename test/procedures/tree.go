@@ -111,7 +111,7 @@ func installFrom(dir string) string {
 	return "rm -f /var/lib/man-db/auto-update; dpkg -i " + dir + "/tarn_*.deb"
 }
 
-// prepare gives new servers the package, and what the settings need on each host.
+// prepare gives new servers the package, and runs the onEachHost of the settings.
 func (r *tree) prepare(packages string, hosts ...string) {
 	for _, host := range hosts {
 		r.sh(host, installFrom(packages))

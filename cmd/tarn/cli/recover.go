@@ -205,9 +205,10 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 }
 
 // formerHostsWarning describes the danger from the hosts that had the shares before a recovery.
-const formerHostsWarning = `The hosts that had these shares have to be off, and their control plane must never start again:
+const formerHostsWarning = `The hosts that had these shares have to stay off, reach the cluster, or be wiped:
   A host that is only cut off may still serve them, and answer at the service addresses that the new host gets.
-  It stops for good as soon as a node answers it.
+  A host that boots and reaches a former control plane serves them again.
+  Either host stops for good as soon as a node of this cluster answers it.
 If you have restored the control plane, repeat the denials since its backup: an off-site copy knows no client.`
 
 // hasFormerHosts reports whether a recovered share takes the place of one that a silent host may still have.

@@ -20,7 +20,7 @@ func TestPlanOfARecoverySaysWhatTheFormerHostWouldDo(t *testing.T) {
 		}
 		var out strings.Builder
 		printRecovery(&out, &tarnv1.RecoverSharesRequest{}, &tarnv1.Recovery{Shares: []*tarnv1.RecoveredShare{share}})
-		for _, fact := range []string{"stay off", "boots and reaches no node", "answer at the service addresses"} {
+		for _, fact := range []string{"stay off", "boots and reaches a former control plane", "answer at the service addresses"} {
 			if strings.Contains(out.String(), fact) != warns {
 				t.Errorf("%v: %q in:\n%s", kind, fact, &out)
 			}
