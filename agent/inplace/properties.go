@@ -139,21 +139,25 @@ func (s *Store) unmountExcluded(ctx context.Context, p Place) error {
 	if err != nil || len(list) == 0 || list[0].Local(naming.Exclude) != naming.ExcludeAndUnmount || slices.ContainsFunc(list, isReplica) {
 		return err
 	}
-	for _, d := range slices.Backward(list) {
-		if d.Mounted && within(d.Mountpoint, list[0].Mountpoint) && err == nil {
-			err = s.unmountInner(ctx, d)
-		}
-	}
-	return errors.Join(err, s.cfg.Engine.Set(ctx, p.Dataset, map[string]string{naming.Exclude: "on"}))
+	return errors.Join(s.unmountInner(ctx, list...), s.cfg.Engine.Set(ctx, p.Dataset, map[string]string{naming.Exclude: "on"}))
 }
 
-// unmountInner unmounts a dataset that lies in a member. A member's worker ends its own export.
-func (s *Store) unmountInner(ctx context.Context, d zfs.Dataset) error {
-	unmount := func() error { return s.cfg.Engine.Unmount(ctx, d.Name, false) }
-	if isMember := d.CanMount != "on" && d.Local(naming.MarkReplica) != ""; isMember || s.cfg.Unexported == nil {
+// unmountInner unmounts list[0], which lies in a member, and the rest of the list as far as that lies in it. A member's
+// worker ends its own export.
+func (s *Store) unmountInner(ctx context.Context, list ...zfs.Dataset) error {
+	top := list[0]
+	unmount := func() (err error) {
+		for _, d := range slices.Backward(list) {
+			if err == nil && d.Mounted && within(d.Mountpoint, top.Mountpoint) {
+				err = s.cfg.Engine.Unmount(ctx, d.Name, false)
+			}
+		}
+		return err
+	}
+	if isMember := top.CanMount != "on" && top.Local(naming.MarkReplica) != ""; isMember || !top.Mounted || s.cfg.Unexported == nil {
 		return unmount()
 	}
-	return s.cfg.Unexported(ctx, d.Mountpoint, unmount)
+	return s.cfg.Unexported(ctx, top.Mountpoint, unmount)
 }
 
 func isDeferred(d zfs.Dataset) bool {
