@@ -267,6 +267,14 @@ func TestHomeCannotDisguiseACopy(t *testing.T) {
 	}
 }
 
+func TestWorkerLearnsTheSettingsOfItsMember(t *testing.T) {
+	a := secondary("90d:1d")
+	a.Label, a.Settings = &tarnv1.CopyLabel{Name: "srv/hr"}, &tarnv1.OwnSettings{Specs: map[string]string{"tarn:inherit_access": "false"}}
+	if got := newBox(t, t.TempDir()).hear(0, a); len(got.GetSettings().GetSpecs()) != 1 {
+		t.Errorf("a recovery would open the member: %v", got)
+	}
+}
+
 func TestWorkerLearnsTheNameOfItsSource(t *testing.T) {
 	a := secondary("90d:1d")
 	a.Label = &tarnv1.CopyLabel{Name: "photos", Dataset: "home/photos"}
