@@ -25,8 +25,9 @@ type setting struct {
 	datasets []string
 	// onEachHost runs on each server before it has tarn, and before on s1 until it replicates the tree, with flags.
 	onEachHost, before, flags string
-	// after runs on s1 once the tree has its copy on s2, and afterBackup once the control plane has been saved.
-	after, afterBackup string
+	// after runs on s1 and onCopy on s2 once the tree has its copy there. afterBackup runs on s1 once the control plane
+	// has been saved.
+	after, onCopy, afterBackup string
 
 	access []access
 	sights []sight
@@ -140,6 +141,7 @@ var settings = []setting{
 		onEachHost: "echo a-long-passphrase >/root/key",
 		before: `zfs create -o encryption=on -o keyformat=passphrase -o pbkdf2iters=100000 -o keylocation=file:///root/key tank/srv/safe
 			fill safe`,
+		onCopy: "zfs set keylocation=file:///root/key $(zfs list -H -o name | grep /safe$)",
 		access: []access{{staff, "safe", asNobody}},
 		sights: []sight{{activeHost, "property encryption safe", "aes-256-gcm"}},
 	},

@@ -100,6 +100,7 @@ func (r *tree) setUp(packages string) {
 	r.sh(s1, "tarn replicate -r tank/srv --to s2"+flags)
 	for _, s := range r.settings {
 		r.sh(s1, s.after)
+		r.sh(s2, s.onCopy)
 	}
 	r.sh(s1, "tarn operator snapshot save /root/backup")
 	for _, s := range r.settings {
