@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// rule forbids calls in some files. A call is "importpath.Name", "importpath.*"
+// rule forbids calls in some files. A call is "importpath.Name", "importpath.*", ".Method"
 // or a builtin.
 type rule struct {
 	why    string
@@ -64,6 +64,11 @@ var rules = []rule{
 		[]string{"net.Dialer", "net.Dial", "net.DialTimeout", "crypto/tls.Dialer", "crypto/tls.Dial"},
 		func(path string) bool {
 			return below("agent", "controlplane")(path) && !within(path, notSimulated)
+		}},
+	{"only retention.Guard.Destroy destroys snapshots: it takes a reason, and knows what that has to spare",
+		[]string{".DestroySnapshots"},
+		func(path string) bool {
+			return product(path) && !strings.HasPrefix(path, "zfs/") && path != "agent/retention/reason.go"
 		}},
 	{"package state and init make order matter",
 		[]string{"func init"},
@@ -133,6 +138,8 @@ func forbidden(fset *token.FileSet, file *ast.File, path string) []string {
 		case *ast.SelectorExpr:
 			if pkg, ok := n.X.(*ast.Ident); ok && imports[pkg.Name] != "" {
 				report(n.Pos(), imports[pkg.Name]+"."+n.Sel.Name)
+			} else {
+				report(n.Pos(), "."+n.Sel.Name)
 			}
 		case *ast.CallExpr:
 			if name, ok := n.Fun.(*ast.Ident); ok && name.Name == "panic" {
@@ -181,16 +188,16 @@ func TestForbiddenCallsAreFound(t *testing.T) {
 	const source = `package x
 import ("fmt"; "math/rand/v2"; "time")
 func init() {}
-func f() { time.Sleep(1); _ = time.Now(); _ = rand.Int(); fmt.Println(); panic(1) }`
+func f() { time.Sleep(1); _ = time.Now(); _ = rand.Int(); fmt.Println(); panic(1); w.engine.DestroySnapshots() }`
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "x.go", source, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := forbidden(fset, file, "raftfsm/x.go"); len(got) != 6 {
-		t.Errorf("found %d of 6: %v", len(got), got)
+	if got := forbidden(fset, file, "raftfsm/x.go"); len(got) != 7 {
+		t.Errorf("found %d of 7: %v", len(got), got)
 	}
-	if got := forbidden(fset, file, "cmd/tarn/x.go"); len(got) != 2 {
-		t.Errorf("in cmd only sleep and init are forbidden, found %v", got)
+	if got := forbidden(fset, file, "cmd/tarn/x.go"); len(got) != 3 {
+		t.Errorf("in cmd only sleep, init and the destruction are forbidden, found %v", got)
 	}
 }

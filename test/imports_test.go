@@ -74,7 +74,7 @@ var arrows = map[string][]string{
 	},
 	"agent/rootcmd": {
 		"agent/binds", "agent/conf", "agent/datasethome", "agent/export", "agent/hostparts", "agent/inplace", "agent/inventory",
-		"agent/naming", "agent/offsite", "proto/tarn/v1", "zfs",
+		"agent/naming", "agent/offsite", "agent/retention", "proto/tarn/v1", "zfs",
 	},
 	"agent": {
 		"agent/barrier", "agent/assignments", "agent/cadence", "agent/cloneguard", "agent/conf", "agent/datasethome",

@@ -44,7 +44,10 @@ func DescribeOffers(ctx context.Context, pool *inventory.Pool, offered []zfs.Dat
 	}
 	dir := path.Dir(offered[0].Name)
 	versions, err := pool.Versions(ctx, time.Minute, dir)
-	if slices.ContainsFunc(offered, func(d zfs.Dataset) bool { return inventory.TakenUpTo(d) > 0 && versions.Of[d.Name] == nil }) {
+	unlisted := func(d zfs.Dataset) bool {
+		return d.Local(naming.MarkTaken) != inventory.NoSnapshot && versions.Of[d.Name] == nil
+	}
+	if slices.ContainsFunc(offered, unlisted) {
 		versions, err = pool.Versions(ctx, inventory.Fresh, dir)
 	}
 	if err != nil {

@@ -193,7 +193,8 @@ func ForeseeHistory(ctx context.Context, e inventory.Engine, q *tarnv1.ManageQue
 			found.VolumeCount++
 		}
 		if inside && (!d.Volume || q.GetBackup()) {
-			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], retention.ParsePeriods(d.Local(naming.MarkReceived)), time.Now())
+			received := retention.ParsePeriods(d.Local(naming.MarkReceived), inventory.Boundaries{Versions: versions[d.Name]})
+			expiring += retention.Expiring(q.GetKeep(), versions[d.Name], received, time.Now())
 		}
 		if d.Name == root && q.GetBackup() && (root == pool || inventory.IsPoolCopy(d)) {
 			found.MemberGuids = sampleGUIDs(versions)

@@ -66,7 +66,7 @@ func ReadOriginal(ctx context.Context, e Getter, d zfs.Dataset) (Original, error
 }
 
 // OriginalOf returns the state that is recorded on a dataset. It is empty for one that tarn has created.
-func OriginalOf(d zfs.Dataset) (Original, error) { return parseOriginal(d.Local(naming.MarkWas)) }
+func OriginalOf(d zfs.Dataset) (Original, error) { return ParseOriginal(d.Local(naming.MarkWas)) }
 
 // Exports returns those of sharenfs and sharesmb that were switched on, and that adoption must switch off.
 func (o Original) Exports() []string {
@@ -93,9 +93,9 @@ func (o Original) String() string {
 	return v.Encode()
 }
 
-// parseOriginal decodes the value of naming.MarkWas. Anyone who may set user properties can edit that mark, so
+// ParseOriginal decodes the value of naming.MarkWas. Anyone who may set user properties can edit that mark, so
 // unknown keys and properties that tarn does not manage are errors.
-func parseOriginal(text string) (Original, error) {
+func ParseOriginal(text string) (Original, error) {
 	v, err := url.ParseQuery(text)
 	if err != nil {
 		return Original{}, fmt.Errorf("read %s %q: %v: %w", naming.MarkWas, text, err, zfs.ErrInvalid)

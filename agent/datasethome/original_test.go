@@ -12,11 +12,11 @@ func FuzzParseOriginal(f *testing.F) {
 	f.Add("path=..%2f&mounted=yes")
 	f.Add("prop.exec=off")
 	f.Fuzz(func(t *testing.T, text string) {
-		w, err := parseOriginal(text)
+		w, err := ParseOriginal(text)
 		if err != nil {
 			return
 		}
-		again, err := parseOriginal(w.String())
+		again, err := ParseOriginal(w.String())
 		if err != nil || again.String() != w.String() {
 			t.Errorf("%q reads as %+v, which reads as %+v, %v", text, w, again, err)
 		}

@@ -33,10 +33,10 @@ const maxCopySnapshots = 2048
 // Engine is the part of the storage that Copies use.
 type Engine interface {
 	datasethome.Engine
+	retention.Destroyer
 	Promote(ctx context.Context, name string) error
 	Destroy(ctx context.Context, name string) error
 	RenameSnapshot(ctx context.Context, dataset, from, to string) error
-	DestroySnapshots(ctx context.Context, dataset string, names ...string) error
 }
 
 // Copies inspects and purges the divergent copies of one pool, including those whose replica is gone.
@@ -213,11 +213,9 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset, origin string) error
 	if err := c.unpin(ctx, d, versions, origin); err != nil {
 		return err
 	}
-	for _, v := range versions {
-		if v.Kind != zfs.KindSnapshot {
-			continue
-		}
-		if err := zfs.Ignore(c.engine.DestroySnapshots(ctx, d.Name, v.Name), zfs.ErrNotExist); err != nil {
+	guard := retention.Guard{Taken: inventory.TakenUpTo(d, versions)}
+	for _, v := range zfs.History(versions).Snapshots() {
+		if err := zfs.Ignore(guard.Destroy(ctx, c.engine, retention.DatasetDeleted, d.Name, v), zfs.ErrNotExist); err != nil {
 			return err
 		}
 	}

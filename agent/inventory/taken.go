@@ -3,22 +3,20 @@ package inventory
 import (
 	"fmt"
 	"slices"
-	"strconv"
 
 	"tarn/agent/naming"
 	"tarn/internal/display"
 	"tarn/zfs"
 )
 
-// TakenUpTo returns the value of naming.MarkTaken, or 0.
-func TakenUpTo(d zfs.Dataset) uint64 {
-	txg, _ := strconv.ParseUint(d.Local(naming.MarkTaken), 10, 64) // 0 without the mark
-	return txg
+// TakenUpTo returns the last transaction group before the boundary in naming.MarkTaken, or 0.
+func TakenUpTo(d zfs.Dataset, versions []zfs.Version) uint64 {
+	return Boundaries{Versions: versions}.Latest(d.Local(naming.MarkTaken))
 }
 
 // CheckNotTaken refuses to destroy a dataset that has snapshots from before `tarn offsite take`.
 func CheckNotTaken(d zfs.Dataset, versions []zfs.Version) error {
-	last := TakenUpTo(d)
+	last := TakenUpTo(d, versions)
 	if !slices.ContainsFunc(versions, func(v zfs.Version) bool { return v.Kind == zfs.KindSnapshot && v.CreateTXG <= last && last > 0 }) {
 		return nil
 	}

@@ -56,9 +56,11 @@ const (
 const (
 	// MarkOffered is its former name.
 	MarkOffered = "tarn:offered"
-	// MarkTaken is the createtxg of its newest snapshot at that time. tarn destroys none up to that one, except an
+	// MarkTaken names its newest snapshot at that time; see inventory.Boundaries. tarn destroys none up to that one, except an
 	// empty tail.
 	MarkTaken = "tarn:taken"
+	// MarkOfferedWas is its former state, encoded by datasethome.Original.String.
+	MarkOfferedWas = "tarn:offered-was"
 )
 
 // Marks of backups.
@@ -102,7 +104,7 @@ const (
 	// MarkFrom is its former full name, and MarkWas its former state, encoded by datasethome.Original.String.
 	MarkFrom = "tarn:managed-from"
 	MarkWas  = "tarn:managed-was"
-	// MarkEarlier is the createtxg of its newest snapshot at that time, if those up to it have to stay.
+	// MarkEarlier names its newest snapshot at that time, if those up to it have to stay.
 	MarkEarlier = "tarn:earlier"
 	// MarkIgnoreWas is its own former value of zfs.PropSystemdIgnore, or "none".
 	MarkIgnoreWas = "tarn:ignore-was"

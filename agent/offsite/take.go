@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"tarn/agent/adoption"
@@ -74,6 +73,9 @@ func (l Local) Take(ctx context.Context, t Taking) error {
 	if err := datasethome.CreateParent(ctx, l.Engine, path.Dir(t.To)); err != nil {
 		return err
 	}
+	if err := l.recordOriginal(ctx, t.Dataset); err != nil {
+		return err
+	}
 	if t.ResumeToken != "" {
 		if err := zfs.Ignore(l.Engine.AbortReceive(ctx, t.Name), zfs.ErrNotResumable); err != nil {
 			return fmt.Errorf("abort half a receive: %w", err)
@@ -96,7 +98,7 @@ func (l Local) markAsTaken(ctx context.Context, t Taking) error {
 		return err
 	}
 	props := datasethome.Fit(map[string]string{
-		naming.MarkOffered: t.Name, naming.MarkTaken: strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10),
+		naming.MarkOffered: t.Name, naming.MarkTaken: inventory.Boundaries{Versions: versions}.Name(zfs.History(versions).Newest().CreateTXG),
 		zfs.PropReadOnly: "on", zfs.PropCanMount: "noauto",
 	}, t.Dataset)
 	if err := l.Engine.Set(ctx, t.Name, props); err != nil || t.Volume {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -89,7 +88,7 @@ func (w *Worker) addEarlier(ctx context.Context, dataset string, marks map[strin
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
-	marks[naming.MarkEarlier] = strconv.FormatUint(zfs.History(versions).Newest().CreateTXG, 10)
+	marks[naming.MarkEarlier] = inventory.Boundaries{Versions: versions}.Name(zfs.History(versions).Newest().CreateTXG)
 	return nil
 }
 
@@ -205,7 +204,7 @@ func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version) error {
 	if acknowledged || !naming.IsReplication(v.Name) {
 		return nil
 	}
-	err = w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name)
+	err = w.destroySnapshot(ctx, retention.GivenBack, v)
 	if errors.Is(err, zfs.ErrHeld) || errors.Is(err, zfs.ErrHasClones) || errors.Is(err, zfs.ErrBusy) {
 		w.log.Warn("a replication snapshot stays: somebody needs it", "snapshot", v.FullName(), "err", err)
 		return nil

@@ -103,7 +103,7 @@ func (w *Worker) blocksToTell() verify.Source {
 
 // hear updates the notes of a pull's target from the source's answer, before anything is received. It prepares req to go on.
 func (w *Worker) hear(ctx context.Context, job pullJob, step stream.Step, req *zfs.ReceiveRequest) error {
-	from, notes, head := step.Blocks, job.notes, job.known.Newest().CreateTXG
+	from, notes, head := step.Blocks, job.notes, uint64(job.known.Newest().GUID)
 	amend := func(change func(verify.Notes) verify.Notes) (err error) {
 		next := change(notes)
 		if next == notes {

@@ -184,8 +184,11 @@ func (w *Worker) compareWithSource(ctx context.Context, c *comparing, req stream
 func (c *comparing) candidates(versions zfs.History) (guids []zfs.GUID) {
 	list := versions.Snapshots()
 	if c.goal.doubt != 0 {
-		from := min(c.goal.doubt, versions.Newest().CreateTXG)
-		list = slices.DeleteFunc(list, func(v zfs.Version) bool { return v.CreateTXG < from })
+		from, stays := versions.Find(zfs.GUID(c.goal.doubt))
+		if !stays { // only the newest is sure to be no earlier
+			from = versions.Newest()
+		}
+		list = slices.DeleteFunc(list, func(v zfs.Version) bool { return v.CreateTXG < from.CreateTXG })
 	} else {
 		slices.Reverse(list)
 		others := slices.DeleteFunc(slices.Clone(list), c.prefers)

@@ -74,7 +74,7 @@ func (w *Worker) installStaging(ctx context.Context) error {
 	maps.Copy(w.s.withStays(props, *w.s.f.staging), w.s.f.managed())
 	maps.Copy(props, w.home().NewProperties())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }
-	props[naming.MarkReceived], props[naming.MarkBlocks] = retention.Always.String(), w.s.staged.String()
+	props[naming.MarkReceived], props[naming.MarkBlocks] = retention.Always.Text(inventory.Boundaries{}), w.s.staged.String()
 	var err error
 	switch replaced := w.s.f.replaced(); {
 	case w.s.a.GetCloneSource() != nil:

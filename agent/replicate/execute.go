@@ -242,7 +242,7 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 		received = received.End(last)
 	}
 	if !slices.Equal(received, f.received) {
-		props[naming.MarkReceived] = received.String()
+		props[naming.MarkReceived] = received.Text(f.boundaries())
 	}
 	proof := w.proofAs(m)
 	proof.addTo(props, *f.ds)
@@ -250,6 +250,9 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 		return err
 	}
 	w.s.adopt(proof)
+	if text, changed := props[naming.MarkReceived]; changed {
+		f.noteMark(naming.MarkReceived, text)
+	}
 	f.marks, f.received, f.ds.ReadOnly = m, received, a.readOnly || f.ds.ReadOnly && !a.writable
 	if m.Role == inventory.RoleFenced {
 		w.s.fencedAt = w.s.head().GUID

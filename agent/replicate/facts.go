@@ -18,6 +18,7 @@ type facts struct {
 	earlier  uint64            // see naming.MarkEarlier
 	taken    uint64            // see naming.MarkTaken
 	received retention.Periods // in which ds followed another replica
+	anchors  map[string]uint64 // see inventory.Boundaries.Seen
 	versions zfs.History       // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset
 	// base is the snapshot on which a partial incremental receive into ds is based, or 0.

@@ -159,7 +159,7 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		!maps.Equal(properties.InForce(d), properties.InForce(*ds)) || properties.Marked(d) != properties.Marked(*ds) ||
 		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks ||
 		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot ||
-		inventory.TakenUpTo(d) != w.s.f.taken
+		d.Local(naming.MarkTaken) != ds.Local(naming.MarkTaken)
 }
 
 // prune updates the holds and destroys the snapshots that retention does not keep.

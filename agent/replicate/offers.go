@@ -82,6 +82,3 @@ func (w *Worker) commonWithSource(ctx context.Context, have []zfs.GUID) (zfs.GUI
 	}
 	return 0, err
 }
-
-// isTaken reports whether a snapshot is from before `tarn offsite take`.
-func (s *state) isTaken(v zfs.Version) bool { return v.CreateTXG <= s.f.taken && s.f.taken > 0 }

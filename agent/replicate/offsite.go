@@ -2,7 +2,6 @@ package replicate
 
 import (
 	"fmt"
-	"strconv"
 
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -22,6 +21,7 @@ func (s *state) unnoted() map[string]string {
 	if text := s.settingsMark(*s.f.ds); text != "" {
 		marks[s.settingsName()] = text
 	}
+	s.f.renewBoundaries(marks)
 	if !s.following() {
 		return marks
 	}
@@ -30,7 +30,7 @@ func (s *state) unnoted() map[string]string {
 		marks[naming.MarkMoment] = s.moment
 	}
 	if newest := s.f.versions.Newest().CreateTXG; s.a.GetRecovering() && newest > s.f.earlier {
-		marks[naming.MarkEarlier] = strconv.FormatUint(newest, 10)
+		marks[naming.MarkEarlier] = s.f.boundaries().Name(newest)
 	}
 	return marks
 }

@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"tarn/agent/adoption"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
-	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -34,7 +32,9 @@ func (w *Worker) renewFacts(ctx context.Context) (facts, error) {
 	if f.ds = &d; d.Newest == "" || d.Newest != f.versions.Newest().Name { // zfs-fuse does not name it
 		f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, d.Name)
 	}
-	w.stale = err != nil
+	if w.stale = err != nil; err == nil {
+		f.readBoundaries(f)
+	}
 	return f, err
 }
 
@@ -48,13 +48,12 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	if f.ds != nil {
 		w.seek = w.seek || !w.s.inPlace() || inventory.MarksOf(*f.ds).Replica == l.replica
 		f.astray = w.s.inPlace() && !f.ds.Mounted && len(zfs.MountedAt(f.ds.Name)) > 0
-		f.marks, f.received = inventory.MarksOf(*f.ds), retention.ParsePeriods(f.ds.Local(naming.MarkReceived))
-		f.earlier, _ = strconv.ParseUint(f.ds.Local(naming.MarkEarlier), 10, 64) // 0 without the mark
-		f.taken = inventory.TakenUpTo(*f.ds)
+		f.marks = inventory.MarksOf(*f.ds)
 		w.size.since, w.size.at = 0, time.Now()
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil && (w.s.marked(f.marks) || !errors.Is(err, zfs.ErrNotExist)) {
 			return f, err
 		}
+		f.readBoundaries(w.s.f)
 		f.base = w.tokenBase(ctx, f.ds.ResumeToken)
 	}
 	if err := w.readPoolKey(ctx, &f); err != nil {

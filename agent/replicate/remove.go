@@ -15,6 +15,11 @@ import (
 	"tarn/zfs"
 )
 
+// destroySnapshot destroys a snapshot of the replica's dataset.
+func (w *Worker) destroySnapshot(ctx context.Context, why retention.Reason, v zfs.Version) error {
+	return w.s.guard().Destroy(ctx, w.cfg.Engine, why, v.Dataset, v)
+}
+
 // retire removes the users' snapshots that the assignment lists as removed. A snapshot that replicas
 // may still need as a base is renamed instead, which keeps its GUID; retention destroys it later.
 func (w *Worker) retire(ctx context.Context) error {
@@ -33,7 +38,7 @@ func (w *Worker) retire(ctx context.Context) error {
 			continue
 		}
 		base := w.s.a.GetMirror() == nil && (v.GUID == newest || w.s.mayBePeersHead(v)) || v.UserRefs > 0 || protected[v.GUID]
-		errs = append(errs, w.retireOne(ctx, v, r.GetSnapshotId(), base || w.s.isTaken(v)))
+		errs = append(errs, w.retireOne(ctx, v, r.GetSnapshotId(), base))
 	}
 	return errors.Join(errs...)
 }
@@ -41,9 +46,9 @@ func (w *Worker) retire(ctx context.Context) error {
 func (w *Worker) retireOne(ctx context.Context, v zfs.Version, id string, base bool) error {
 	err := error(zfs.ErrHeld)
 	if !base {
-		err = zfs.Ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
+		err = zfs.Ignore(w.destroySnapshot(ctx, retention.SnapshotDeleted, v), zfs.ErrNotExist)
 	}
-	// If a clone or a hold keeps the snapshot, rename it: for its user it is then deleted.
+	// If a clone, a hold or the guard keeps the snapshot, rename it: for its user it is then deleted.
 	if err != nil {
 		err = w.renameSnapshot(ctx, v.Name, naming.RetiredPrefix+id)
 	}
@@ -76,7 +81,7 @@ func (w *Worker) dropSnapshots(ctx context.Context, d zfs.Dataset) error {
 	if err := inventory.CheckNotTaken(d, versions); err != nil {
 		return err
 	}
-	cloned := false
+	cloned, guard := false, retention.Guard{Taken: inventory.TakenUpTo(d, versions)}
 	for _, v := range versions {
 		if v.Kind != zfs.KindSnapshot {
 			continue
@@ -84,7 +89,7 @@ func (w *Worker) dropSnapshots(ctx context.Context, d zfs.Dataset) error {
 		if err := w.untie(ctx, v); err != nil {
 			return err
 		}
-		err := w.cfg.Engine.DestroySnapshots(ctx, dataset, v.Name)
+		err := guard.Destroy(ctx, w.cfg.Engine, retention.DatasetDeleted, dataset, v)
 		if errors.Is(err, zfs.ErrHasClones) {
 			cloned = true
 			continue

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -71,7 +72,12 @@ func (w *Worker) examineTail(ctx context.Context) error {
 // onlyTailAfter reports whether all snapshots after base are part of the tail, and there are some.
 func (s *state) onlyTailAfter(base zfs.GUID) bool {
 	after := s.f.versions.After(base)
-	return base != 0 && len(after) > 0 && !slices.ContainsFunc(after, func(v zfs.Version) bool { return !s.tail.empty[v.GUID] })
+	return base != 0 && len(after) > 0 && !slices.ContainsFunc(after, func(v zfs.Version) bool { return !s.isTail(v) })
+}
+
+// isTail reports whether a snapshot is an empty one that another tool took of a copy. One from the replica's time as the owner is none.
+func (s *state) isTail(v zfs.Version) bool {
+	return s.tail.empty[v.GUID] && s.guard().Allows(retention.InTheWay, v)
 }
 
 // overTail reports whether the next stream must be received despite a tail that cannot be removed.
@@ -96,7 +102,7 @@ func (w *Worker) clearTail(ctx context.Context) error {
 		if v.UserRefs > 0 { // a released build held such snapshots as received; a failed release shows as ErrHeld
 			_ = w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, v.FullName())
 		}
-		err := zfs.Ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
+		err := zfs.Ignore(w.destroySnapshot(ctx, retention.InTheWay, v), zfs.ErrNotExist)
 		f := w.failures[doClearTail]
 		if errors.Is(err, zfs.ErrHeld) || errors.Is(err, zfs.ErrHasClones) || errors.Is(err, zfs.ErrBusy) && f != nil && f.count >= busyTries {
 			t.pinned, t.pinnedOn = v.GUID, base

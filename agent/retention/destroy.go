@@ -5,22 +5,20 @@ import (
 	"errors"
 	"time"
 
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
 // destroy destroys the listed snapshots by name in one call. The caller must have just verified their
 // GUIDs. If the call fails, destroy tries each snapshot separately.
-func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) error {
+func (p *Pruner) destroy(ctx context.Context, a *tarnv1.Assignment, why Reason, list []zfs.Version, o *Outcome) error {
 	if list = p.doom(list); len(list) == 0 { // Spare may have been called since the decision
 		return nil
 	}
 	defer p.doom(nil)
-	names := make([]string, len(list))
-	for i, v := range list {
-		names[i] = v.Name
-	}
-	if p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, names...) != nil {
-		if err := p.destroyEach(ctx, list, o); err != nil {
+	g := p.guard(a, o.Left)
+	if g.Destroy(ctx, p.cfg.Engine, why, p.cfg.Dataset, list...) != nil {
+		if err := p.destroyEach(ctx, g, why, list, o); err != nil {
 			return err
 		}
 	}
@@ -32,14 +30,25 @@ func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) er
 	return nil
 }
 
+func (p *Pruner) guard(a *tarnv1.Assignment, versions zfs.History) Guard {
+	g := Guard{Assignment: a, Now: p.now(versions)}
+	if p.cfg.Received != nil {
+		g.Received = p.cfg.Received()
+	}
+	if p.cfg.Taken != nil {
+		g.Taken = p.cfg.Taken()
+	}
+	return g
+}
+
 // destroyEach destroys snapshots one at a time. A snapshot that is held, cloned or busy is skipped for
 // a while, because a retry every minute would cost a process each time to no effect.
-func (p *Pruner) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome) error {
+func (p *Pruner) destroyEach(ctx context.Context, g Guard, why Reason, list []zfs.Version, o *Outcome) error {
 	for _, v := range list {
-		err := p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, v.Name)
+		err := g.Destroy(ctx, p.cfg.Engine, why, p.cfg.Dataset, v)
 		if errors.Is(err, zfs.ErrBusy) && p.cfg.Evict != nil {
 			p.cfg.Evict(ctx, []string{v.Name})
-			err = p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, v.Name)
+			err = g.Destroy(ctx, p.cfg.Engine, why, p.cfg.Dataset, v)
 		}
 		if err == nil || errors.Is(err, zfs.ErrNotExist) {
 			continue

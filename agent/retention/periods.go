@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"tarn/agent/inventory"
 )
 
 // Periods are the times during which a dataset was a secondary, as ranges of its pool's transaction
@@ -20,33 +22,40 @@ var Always = Periods{{0, math.MaxUint64}}
 
 // maxPeriods keeps the encoded text within the 1 KiB that old versions of ZFS allow for a property.
 // Foreign snapshots of older periods are left to the administrator.
-const maxPeriods = 20
+const maxPeriods = 15
 
-// ParsePeriods parses the output of String. It skips malformed parts.
-func ParsePeriods(text string) (p Periods) {
+// ParsePeriods parses the output of Text. It skips malformed parts. In doubt, a snapshot lies outside.
+func ParsePeriods(text string, b inventory.Boundaries) (p Periods) {
 	for part := range strings.SplitSeq(text, ",") {
 		first, second, isRange := strings.Cut(part, "-")
-		from, badFrom := strconv.ParseUint(first, 10, 64)
-		to, badTo := strconv.ParseUint(second, 10, 64)
-		if second == "" {
-			to, badTo = math.MaxUint64, nil
+		if !isRange || first == "" || strings.Trim(part, "0123456789@-") != "" {
+			continue
 		}
-		if isRange && badFrom == nil && badTo == nil {
-			p = append(p, Period{from, to})
+		period := Period{b.Latest(first), math.MaxUint64}
+		if strings.Contains(first, "@") { // a plain number is the first transaction group inside
+			period.From++
 		}
+		if second != "" {
+			period.To = b.Earliest(second)
+		}
+		p = append(p, period)
 	}
 	return p
 }
 
-// String formats the periods like "12-90,140-", or as "none".
-func (p Periods) String() string {
+// Text formats the periods like "A-B,C-", or as "none". Each begins after a snapshot and ends with one. One that has no
+// snapshot before it begins with 1, or with 0 if the dataset began as a copy.
+func (p Periods) Text(b inventory.Boundaries) string {
 	var parts []string
-	for _, period := range p {
-		text := strconv.FormatUint(period.From, 10) + "-"
-		if period.To != math.MaxUint64 {
-			text += strconv.FormatUint(period.To, 10)
+	for _, period := range p[max(0, len(p)-maxPeriods):] {
+		from, to := b.Name(max(period.From, 1)-1), ""
+		if from == inventory.NoSnapshot {
+			from = strconv.FormatUint(min(period.From, 1), 10)
 		}
-		parts = append(parts, text)
+		if period.To != math.MaxUint64 {
+			to = b.Name(period.To)
+		}
+		parts = append(parts, from+"-"+to)
 	}
 	return cmp.Or(strings.Join(parts, ","), "none")
 }

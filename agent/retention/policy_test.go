@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -219,20 +220,22 @@ func TestShortageSparesTheOnlyCopyOfAState(t *testing.T) {
 func TestPeriodsSurviveTheirText(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var p Periods
+		var b inventory.Boundaries
 		following, at := map[uint64]bool{}, uint64(0)
 		for range rapid.IntRange(0, 2*maxPeriods).Draw(t, "steps") {
 			follows := rapid.Bool().Draw(t, "follows")
-			if p = ParsePeriods(p.String()); follows {
+			if p = ParsePeriods(p.Text(b), b); follows {
 				p = p.Begin(at)
 			} else {
 				p = p.End(at)
 			}
 			at++
 			following[at] = follows
+			b.Versions = append(b.Versions, zfs.Version{Kind: zfs.KindSnapshot, GUID: zfs.GUID(1000 + at), CreateTXG: at, Creation: time.Unix(1, 0)})
 		}
 		for txg, want := range following {
 			if p.Has(txg) != want {
-				t.Fatalf("%s has %d: %v", p, txg, !want)
+				t.Fatalf("%v has %d: %v", p, txg, !want)
 			}
 		}
 	})

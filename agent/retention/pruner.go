@@ -43,8 +43,8 @@ const (
 // Engine is the storage interface that retention needs.
 type Engine interface {
 	HoldLister
+	Destroyer
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
-	DestroySnapshots(ctx context.Context, dataset string, names ...string) error
 	Release(ctx context.Context, tag string, snapshots ...string) error
 	Bookmark(ctx context.Context, snapshot, bookmark string) error
 	DestroyBookmark(ctx context.Context, bookmark string) error
@@ -256,7 +256,7 @@ func (p *Pruner) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.His
 			return o, err
 		}
 	}
-	return o, p.destroy(ctx, stillPresent(v.destroy, versions), &o)
+	return o, p.destroy(ctx, a, Expired, stillPresent(v.destroy, versions), &o)
 }
 
 func (p *Pruner) versions(ctx context.Context) (zfs.History, error) {

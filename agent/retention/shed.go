@@ -136,7 +136,7 @@ func (p *Pruner) Shed(ctx context.Context, a *tarnv1.Assignment, versions zfs.Hi
 	list, err := p.Sheddable(ctx, a, versions, s)
 	o := Outcome{Left: versions}
 	if err == nil {
-		err = p.destroy(ctx, list, &o)
+		err = p.destroy(ctx, a, SpaceShort, list, &o)
 	}
 	return slices.DeleteFunc(list, func(v zfs.Version) bool {
 		_, left := o.Left.Find(v.GUID)

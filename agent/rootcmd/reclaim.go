@@ -12,6 +12,7 @@ import (
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	"tarn/internal/durable"
 	"tarn/zfs"
 )
@@ -20,7 +21,7 @@ import (
 // requires root. Only root can know that received marks belong to the
 // present data: every backup that was made with zfs send -R has them.
 
-// Reclaimed is a dataset that zfs send has made from a replica of this host.
+// Reclaimed is a dataset that zfs send has made from a replica or an offer of this host.
 type Reclaimed struct {
 	Dataset string
 	// Newest is its newest snapshot.
@@ -39,7 +40,8 @@ func PlanReclaim(ctx context.Context, cfg conf.Config, pool, former string) (all
 			}
 			source := d.User[naming.MarkSource].Source == zfs.SourceReceived && inplace.WasSource(cfg.RootDir(), mark.Value, former+strings.TrimPrefix(d.Name, pool), d.Name)
 			placed := source || recorded == d.Name || recorded == former+strings.TrimPrefix(d.Name, pool)
-			if mark.Source != zfs.SourceReceived || !placed && !strings.HasPrefix(d.Name, cfg.Layout().Root(pool)+"/") {
+			received := mark.Source == zfs.SourceReceived || d.User[naming.MarkOffered].Source == zfs.SourceReceived
+			if !received || !placed && !strings.HasPrefix(d.Name, cfg.Layout().Root(pool)+"/") {
 				continue
 			}
 			versions, err := storage.Versions(ctx, d.Name)
@@ -87,10 +89,34 @@ func ownMarks(ctx context.Context, storage hostparts.Storage, name string) error
 			marks[prop] = p.Value
 		}
 	}
-	if err = cmp.Or(err, storage.Set(ctx, name, marks)); err != nil {
+	versions, unlisted := storage.Versions(ctx, name)
+	if err = cmp.Or(err, unlisted); err != nil {
 		return err
 	}
-	return storage.Set(ctx, name, map[string]string{naming.MarkReplica: all[name][naming.MarkReplica].Value})
+	replaceTXGs(marks, versions)
+	replica := all[name][naming.MarkReplica]
+	if err := storage.Set(ctx, name, marks); err != nil || replica.Source != zfs.SourceReceived { // an offer has none
+		return err
+	}
+	return storage.Set(ctx, name, map[string]string{naming.MarkReplica: replica.Value})
+}
+
+// replaceTXGs replaces the marks in which an older program has left transaction groups of the former pool. Any snapshot may
+// lie before such a boundary, so all that exist now are protected.
+func replaceTXGs(marks map[string]string, versions zfs.History) {
+	b, newest := inventory.Boundaries{Versions: versions}, versions.Newest().CreateTXG
+	for _, mark := range []string{naming.MarkTaken, naming.MarkEarlier} {
+		if inventory.HasTXG(marks[mark]) {
+			marks[mark] = b.Name(newest)
+		}
+	}
+	if text := marks[naming.MarkReceived]; inventory.HasTXG(text) {
+		var received retention.Periods
+		if retention.ParsePeriods(text, b).Lasting() {
+			received = received.Begin(newest)
+		}
+		marks[naming.MarkReceived] = received.Text(b)
+	}
 }
 
 func withPool(ctx context.Context, pool string, use func(hostparts.Storage, []zfs.Dataset) error) error {

@@ -23,7 +23,8 @@ type Notes struct {
 	Unsure uint64 `json:"unsure,omitempty"`
 	// Unwatched is the last Term whose owner was not Known, or 0.
 	Unwatched uint64 `json:"unwatched,omitempty"`
-	// Doubt is the createtxg of the last snapshot that arrived before increments which may spoil files, or 0.
+	// Doubt is the GUID of the last snapshot that arrived before increments which may spoil files, or 0. A number that names no
+	// snapshot, such as the createtxg of older programs, stands for the newest.
 	Doubt uint64 `json:"doubt,omitempty"`
 
 	// Since is when the copy first heard from a source that can compare. New means that this was its first transfer.
@@ -69,7 +70,7 @@ func Filled(from Source, now time.Time) Notes {
 func second(t time.Time) time.Time { return t.Truncate(time.Second).UTC() }
 
 // Hearing returns the notes of a copy after it has heard from its source, and before it receives on top of the snapshot with
-// the createtxg head. first means that it has never followed.
+// the GUID head. first means that it has never followed.
 func (n Notes) Hearing(from Source, head uint64, first bool, now time.Time) Notes {
 	if n.Since.IsZero() {
 		n.Since, n.New = second(now), first
@@ -103,7 +104,7 @@ func (n Notes) Suspicious(recordSize func() uint32) bool {
 	return n.Mixed || n.Outgrown(largest)
 }
 
-// Doubting returns the notes of a copy whose increments after the createtxg head may spoil it.
+// Doubting returns the notes of a copy whose increments after the snapshot with the GUID head may spoil it.
 func (n Notes) Doubting(head uint64) Notes {
 	n.Doubt = cmp.Or(n.Doubt, head, 1)
 	return n

@@ -2,6 +2,9 @@ package api
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -61,11 +64,31 @@ func (p offerPlanner) planForDataset(
 	return p.plan(ctx, req.GetOffersHost(), host.GetId(), &tarnv1.OfferPlanQuestion{Source: source})
 }
 
-// continuesOffer reports whether a new replica would continue from an offered dataset, and so needs no room for its data.
-func (s *replicas) continuesOffer(ctx context.Context, req *tarnv1.CreateReplicaRequest) bool {
+// continuedOffers returns the former names of the offers from which a new replica would continue, in order.
+func (s *replicas) continuedOffers(ctx context.Context, req *tarnv1.CreateReplicaRequest) []string {
 	v := s.State.View()
 	share, err := gate.From(ctx).Share(v, req.GetShareId())
-	return err == nil && len(offerPlanner{s.core, v, nil}.planForShare(ctx, req.GetOnlyHost(), share).GetContinued()) > 0
+	if err != nil {
+		return nil
+	}
+	return slices.Sorted(maps.Values(offerPlanner{s.core, v, nil}.planForShare(ctx, req.GetOnlyHost(), share).GetContinued()))
+}
+
+// continuesOffer reports whether a new replica would continue from an offered dataset, and so needs no room for its data.
+func (s *replicas) continuesOffer(ctx context.Context, req *tarnv1.CreateReplicaRequest) bool {
+	return len(s.continuedOffers(ctx, req)) > 0
+}
+
+// aimAtOffer makes a request that leaves the choice of a host's pool open name that of the offer from which it would continue.
+func (s *replicas) aimAtOffer(ctx context.Context, req *tarnv1.CreateReplicaRequest) {
+	name, pool := hostpool.Cut(req.GetOnlyHost())
+	if h, _ := hostByRef(s.State.View(), name); pool != "" || len(h.GetPools()) < 2 {
+		return
+	}
+	if offers := s.continuedOffers(ctx, req); len(offers) > 0 {
+		pool, _, _ = strings.Cut(offers[0], "/")
+		req.OnlyHost = name + "#" + pool
+	}
 }
 
 // previewOffers is ManageReplicaPreview for an off-site host.

@@ -28,6 +28,7 @@ type replicas struct{ *core }
 // CreateReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest) (*tarnv1.Replica, error) {
 	req.Id = idOr(cmp.Or(req.GetId(), s.orphanFor(req)))
+	s.aimAtOffer(ctx, req)
 	made, err := s.createReplica(ctx, req, false)
 	if _, unplaced := errors.AsType[*schedule.Failure](err); unplaced && s.continuesOffer(ctx, req) {
 		made, err = s.createReplica(ctx, req, true)
@@ -42,6 +43,7 @@ func (s *replicas) CheckReplica(ctx context.Context, req *tarnv1.CreateReplicaRe
 		return nil, err
 	}
 	who := gate.From(ctx)
+	s.aimAtOffer(ctx, req)
 	err = s.checkReplica(v, who, req)
 	if _, unplaced := errors.AsType[*schedule.Failure](err); err == nil || unplaced && s.continuesOffer(ctx, req) {
 		err = s.checkOffsiteBackup(ctx, v, req)

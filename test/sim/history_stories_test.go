@@ -57,6 +57,21 @@ func TestSnapshotsAreKeptByName(t *testing.T) {
 	`)
 }
 
+func TestNamedSnapshotOutlastsAFailover(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s keep a 5s:all,keep:autosnap_ now
+		0s copy a s2
+		0s calm
+		0s pause-writes a
+		20s tool-snapshot s1
+		0s off s1
+		30s fail-over s1
+		20s boot s1
+		40s tool-snapshot-stays s1
+	`)
+}
+
 func TestOwnerIsLostWhileItsCopyIsFarBehind(t *testing.T) {
 	for name, steps := range map[string]string{
 		"automatic": "40s wait",

@@ -22,6 +22,7 @@ var toolEvents = []event{
 	{"tool-prune", 3, chooser.hostWithToolSnapshots, (*world).toolPrune},
 	{"tool-hold", 3, chooser.hostWithToolSnapshots, (*world).toolHold},
 	{"tool-receive", 4, chooser.hostWithToolSnapshots, (*world).toolReceive},
+	{"tool-snapshot-stays", 0, nil, (*world).toolSnapshotStays},
 	{"roll-back", 1, chooser.hostAndAge, (*world).rollBack},
 }
 
@@ -72,6 +73,14 @@ func (w *world) takeToolSnapshot(pool *memzfs.Host, d memzfs.Image) error {
 
 func (w *world) toolSnapshot(args []string) error {
 	return w.runTool(w.machine(args[0]), w.takeToolSnapshot)
+}
+
+// toolSnapshotStays demands that a host still has a snapshot of the tool. The laws do not miss one whose files another state has.
+func (w *world) toolSnapshotStays(args []string) error {
+	if !slices.ContainsFunc(w.machine(args[0]).host.pool.Load().Images(), func(d memzfs.Image) bool { return len(toolSnapshots(d)) > 0 }) {
+		w.broken(historyIsKept, "%s has destroyed the tool's snapshot", args[0])
+	}
+	return nil
 }
 
 // toolPrune destroys the tool's snapshots, as far as they are not held.

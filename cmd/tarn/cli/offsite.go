@@ -18,14 +18,15 @@ import (
 )
 
 type offsiteCmd struct {
-	List    local.OffsiteListCmd    `cmd:"" help:"On the off-site host: list its shares, their states, the control-plane backups, and the orders that wait."`
-	Mount   offsiteMount            `cmd:"" help:"On the off-site host: mount a state of a share, or of a whole tree, read-only."`
-	Unmount local.OffsiteUnmountCmd `cmd:"" help:"On the off-site host: unmount such a state."`
-	Wait    local.OffsiteWaitCmd    `cmd:"" help:"On the off-site host: wait until its copies have caught up since it started."`
-	Release local.OffsiteReleaseCmd `cmd:"" help:"On the off-site host: carry out the orders that wait for the hold time."`
-	Notify  local.OffsiteNotifyCmd  `cmd:"" help:"On the off-site host: say where it tells that home is silent, or has ordered a deletion."`
-	Take    local.OffsiteTakeCmd    `cmd:"" help:"On the off-site host: offer a copy that another tool has made, so that a new replica continues from it."`
-	Recover offsiteRecover          `cmd:"" help:"At home, after a disaster: bring the lost shares back from an off-site host."`
+	List     local.OffsiteListCmd     `cmd:"" help:"On the off-site host: list its shares, their states, the control-plane backups, and the orders that wait."`
+	Mount    offsiteMount             `cmd:"" help:"On the off-site host: mount a state of a share, or of a whole tree, read-only."`
+	Unmount  local.OffsiteUnmountCmd  `cmd:"" help:"On the off-site host: unmount such a state."`
+	Wait     local.OffsiteWaitCmd     `cmd:"" help:"On the off-site host: wait until its copies have caught up since it started."`
+	Release  local.OffsiteReleaseCmd  `cmd:"" help:"On the off-site host: carry out the orders that wait for the hold time."`
+	Notify   local.OffsiteNotifyCmd   `cmd:"" help:"On the off-site host: say where it tells that home is silent, or has ordered a deletion."`
+	Take     local.OffsiteTakeCmd     `cmd:"" help:"On the off-site host: offer a copy that another tool has made, so that a new replica continues from it."`
+	GiveBack local.OffsiteGiveBackCmd `cmd:"" help:"On the off-site host: give the offers of a copy their former names and properties."`
+	Recover  offsiteRecover           `cmd:"" help:"At home, after a disaster: bring the lost shares back from an off-site host."`
 }
 
 type offsiteMount struct {

@@ -28,7 +28,7 @@ func (c *replicateCmd) printThinned(w io.Writer, plan *tarnv1.ReplicatePlan) {
 		return
 	}
 	except := ""
-	if plan.GetPreview().GetCopy() != nil {
+	if continuesCopy(plan) {
 		except = ", unless it has them already"
 	}
 	fmt.Fprintf(w, "  so it does not keep these for good%s: %s\n", except, seriesText(found))

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -13,6 +15,8 @@ import (
 	"tarn/internal/display"
 	"tarn/zfs"
 )
+
+const offersListed = "`tarn offsite list` shows those that are offered already"
 
 // OffsiteTakeCmd is `tarn offsite take`.
 type OffsiteTakeCmd struct {
@@ -54,15 +58,14 @@ func (c *OffsiteTakeCmd) plan(ctx context.Context, b box, pool string) ([]offsit
 	if _, known := b.cfg.Layout().Pool(pool); !known {
 		return nil, command.Fail(command.ExitRefused, "tarn does not use the pool %s", pool).Next("`tarn setup --pool %s` adds it", display.ShellWord(pool))
 	}
-	const listed = "`tarn offsite list` shows those that are offered already"
 	plan, err := b.PlanTake(ctx, c.Dataset, b.cfg.Layout().Root(pool), c.Recursive)
 	switch {
 	case offsite.IsUnfit(err):
 		return nil, command.Fail(command.ExitRefused, "%w", err)
 	case errors.Is(err, zfs.ErrNotExist):
-		return nil, command.Fail(command.ExitNotFound, "there is no dataset %s", c.Dataset).Next(listed)
+		return nil, command.Fail(command.ExitNotFound, "there is no dataset %s", c.Dataset).Next(offersListed)
 	case err == nil && len(plan) == 0:
-		return nil, command.Fail(command.ExitNotFound, "%s has no dataset with snapshots of another tool", c.Dataset).Next(listed)
+		return nil, command.Fail(command.ExitNotFound, "%s has no dataset with snapshots of another tool", c.Dataset).Next(offersListed)
 	}
 	return plan, err
 }
@@ -85,13 +88,56 @@ func printTakePlan(a *App, plan []offsite.Taking) {
 	fmt.Fprintln(a.Stderr, "home can read the other snapshots, and can never have them destroyed; `tarn offsite mount` replaces the old paths")
 }
 
-// printOffered names the offers that no replica has taken.
+// OffsiteGiveBackCmd is `tarn offsite give-back`.
+type OffsiteGiveBackCmd struct {
+	Dataset string `arg:"" help:"Full name that the copy had, such as pool/dataset."`
+}
+
+// Run gives the offers their former names and properties.
+func (c *OffsiteGiveBackCmd) Run(ctx context.Context, a *App) error {
+	c.Dataset = strings.TrimSuffix(c.Dataset, "/")
+	if zfs.ValidateDataset(c.Dataset) != nil {
+		return command.Usage("%q is not the name of a dataset", c.Dataset).Next(offersListed)
+	}
+	return onBox(func(b box) error {
+		offers, err := b.OfferedFrom(ctx, c.Dataset)
+		if err == nil && len(offers) == 0 {
+			return command.Fail(command.ExitNotFound, "no offer was %s, or lay below it", c.Dataset).Next(offersListed)
+		}
+		for _, d := range offers {
+			if err := b.GiveBack(ctx, d); err != nil {
+				return command.Fail(command.ExitFailure, "%w", err).Next("when the cause is gone, the same command goes on")
+			}
+			note := ""
+			if d.Local(naming.MarkOfferedWas) == "" {
+				note = "; its former mountpoint, canmount and readonly are not known: set them with `zfs set`"
+			}
+			fmt.Fprintf(a.Stderr, "gave back %s%s\n", command.Printable(offsite.FormerName(d)), note)
+		}
+		return err
+	})
+}
+
+// printOffered names the offers that no replica has taken. One line stands for a dataset and those below it.
 func (b box) printOffered(ctx context.Context, a *App) error {
 	offered, err := b.Offered(ctx)
+	names := map[string]bool{}
 	for _, d := range offered {
-		former := d.Local(naming.MarkOffered)
-		fmt.Fprintf(a.Stderr, "%s is offered, and no replica has continued from it; `zfs rename -p %s %s` takes it back\n",
-			command.Printable(former), d.Name, command.Printable(display.ShellWord(former)))
+		names[offsite.FormerName(d)] = true
+	}
+	trees := map[string]int{}
+	for name := range names {
+		top := name
+		for above := name; strings.Contains(above, "/"); above = path.Dir(above) {
+			if names[above] {
+				top = above
+			}
+		}
+		trees[top]++
+	}
+	for _, top := range slices.Sorted(maps.Keys(trees)) {
+		fmt.Fprintf(a.Stderr, "%s is offered (%s), and no replica has continued from it; `tarn offsite give-back %s` undoes that\n",
+			command.Printable(top), command.Plural(trees[top], "dataset"), command.Printable(display.ShellWord(top)))
 	}
 	return err
 }
