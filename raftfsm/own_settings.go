@@ -36,6 +36,45 @@ func (s *state) OwnSettings(share *tarnv1.Share) *tarnv1.OwnSettings {
 	return own
 }
 
+// OffsiteSettings returns OwnSettings with the ids of rules in place of their clients. Only a read-only rule can keep a
+// client from anything, so only that counts as omitted.
+func (s *state) OffsiteSettings(share *tarnv1.Share) *tarnv1.OwnSettings {
+	own := s.OwnSettings(share)
+	if !own.GetRulesOmitted() {
+		own.RuleIds = &tarnv1.RuleIds{}
+	}
+	for rule := range s.AccessRulesOfShare(share.GetId()) {
+		switch {
+		case own.GetRuleIds() == nil || rule.GetDenied() || share.GetIsSoftDeleted():
+		case powerOf(rule) == mayWrite:
+			own.RuleIds.Writing = append(own.RuleIds.Writing, endOfID(rule))
+		default:
+			own.RuleIds.Reading = append(own.RuleIds.Reading, endOfID(rule))
+		}
+	}
+	own.Writers = nil
+	extraspec.OmitRules(own)
+	extraspec.FitOwn(own)
+	return own
+}
+
+// withClients returns the settings of an off-site copy with the clients of those rules that the state knows.
+func (s *state) withClients(share *tarnv1.Share, offsite *tarnv1.OwnSettings) *tarnv1.OwnSettings {
+	ids := offsite.GetRuleIds()
+	own := &tarnv1.OwnSettings{Revision: offsite.GetRevision(), Specs: offsite.GetSpecs(), RulesOmitted: ids == nil}
+	for rule := range s.AccessRulesOfShare(share.GetId()) {
+		if slices.Contains(ids.GetWriting(), endOfID(rule)) {
+			own.Writers = append(own.Writers, rule.GetAccessTo())
+		} else if slices.Contains(ids.GetReading(), endOfID(rule)) {
+			own.Readers = append(own.Readers, rule.GetAccessTo())
+		}
+	}
+	return own
+}
+
+// endOfID returns the random part of a rule's id.
+func endOfID(rule *tarnv1.AccessRule) string { return rule.GetId()[max(0, len(rule.GetId())-12):] }
+
 func (s *state) addMemberSettings(own *tarnv1.OwnSettings, m *tarnv1.Share) {
 	for _, key := range m.GetOwnSpecKeys() {
 		if isMemberKey(key) {

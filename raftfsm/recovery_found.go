@@ -66,7 +66,7 @@ func (tx *txn) foundShare(f *raftv1.FoundCopy, rootID string, c *raftv1.BeginRec
 	case known && (Mirrored(s) || IsMember(s) == isRoot || !isRoot && s.GetGroupId() != rootID):
 		return nil, refuseFor(cause.Conflict, "found", "the copy does not fit share %s", s.GetId())
 	case known:
-		return tx.followCopy(s, said, root), nil
+		return tx.repeatLimits(tx.followCopy(s, said, root), f), nil
 	case isRoot:
 		if err := cmp.Or(tx.checkNames(said.GetName(), ""), tx.inheritType(said)); err != nil {
 			return nil, err
@@ -109,6 +109,17 @@ func (tx *txn) followCopy(s, said, group *tarnv1.Share) *tarnv1.Share {
 		next.Tree.Containers = said.GetTree().GetContainers()
 	}
 	return tx.saveShare(s, next)
+}
+
+// repeatLimits takes from a restored share the rights that its copy knows to have ended.
+func (tx *txn) repeatLimits(s *tarnv1.Share, f *raftv1.FoundCopy) *tarnv1.Share {
+	later := f.GetSettings()
+	if host, _ := tx.s.Host(f.GetSource().GetHostId()); host.GetOffsite() {
+		later = tx.s.withClients(s, later)
+	}
+	tx.withdraw(s, later)
+	s, _ = tx.s.Share(s.GetId())
+	return s
 }
 
 // foundSource makes the replica that has a copy a complete one of the share. It replaces any other on that pool.

@@ -68,6 +68,27 @@ func TestRecoveryFollowsTheCopy(t *testing.T) {
 	}
 }
 
+func TestRecoveryRepeatsTheDenialsThatAnOffsiteCopyKnows(t *testing.T) {
+	n := worldWithBox(t)
+	n.do(&raftv1.SetCommandVersion{Version: Version15})
+	for id, client := range map[string]string{"stays": "10.0.0.1", "ended": "10.0.0.2"} {
+		rule := &tarnv1.AccessRule{Id: id, ShareId: "s", AccessType: "ip", AccessTo: client, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW}
+		n.do(&raftv1.AllowAccess{AccessRule: rule})
+	}
+	recorded := n.f.View().OffsiteSettings(n.getShare("s"))
+	if len(recorded.GetWriters()) > 0 || len(recorded.GetRuleIds().GetWriting()) != 2 {
+		t.Fatalf("the off-site host is told %v", recorded)
+	}
+	recorded.Revision, recorded.RuleIds.Writing = recorded.GetRevision()+1, []string{"stays"}
+	n.fromBackup()
+	begin := recoveryOf(newShare("s", "dr").GetShare(), 1)
+	begin.ExpectedEpoch, begin.Found[0].Settings = 1, recorded
+	n.do(begin)
+	if got := n.f.View().OwnSettings(n.getShare("s")).GetWriters(); !slices.Equal(got, []string{"10.0.0.1"}) {
+		t.Errorf("these may write: %v", got)
+	}
+}
+
 func TestRecoveredMemberHasItsOwnPolicy(t *testing.T) {
 	n, group := worldWithBox(t), newShare("group", "dr").GetShare()
 	n.do(&raftv1.SetCommandVersion{Version: Version14})

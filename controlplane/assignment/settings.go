@@ -1,10 +1,7 @@
 package assignment
 
 import (
-	"cmp"
 	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -19,7 +16,7 @@ func (f *facts) fillSettings(a *tarnv1.Assignment, r *tarnv1.Replica) {
 		a.Settings = f.partingSettings()
 	case a.GetRole() == tarnv1.Role_ROLE_DELETING || raftfsm.Unsettled(f.share):
 	case raftfsm.IsOffsite(r):
-		a.Settings = withoutClients(f.own)
+		a.Settings = f.view.OffsiteSettings(f.share)
 	default:
 		a.Settings = f.own
 	}
@@ -35,13 +32,5 @@ func (f *facts) partingSettings() *tarnv1.OwnSettings {
 	if extraspec.SameOwn(own, nil) {
 		return nil
 	}
-	return own
-}
-
-// withoutClients returns settings for an off-site host. Only a read-only rule can keep a client from anything.
-func withoutClients(own *tarnv1.OwnSettings) *tarnv1.OwnSettings {
-	own = cmp.Or(proto.CloneOf(own), &tarnv1.OwnSettings{})
-	own.Writers = nil
-	extraspec.OmitRules(own)
 	return own
 }

@@ -17,7 +17,11 @@ const maxOwnText = 8000
 // SameOwn reports whether two settings differ only in their revisions. nil equals empty settings.
 func SameOwn(a, b *tarnv1.OwnSettings) bool {
 	return maps.Equal(a.GetSpecs(), b.GetSpecs()) && maps.Equal(a.GetKeeps(), b.GetKeeps()) && a.GetRulesOmitted() == b.GetRulesOmitted() &&
-		slices.Equal(a.GetWriters(), b.GetWriters()) && slices.Equal(a.GetReaders(), b.GetReaders())
+		sameRules(a, b)
+}
+
+func sameRules(a, b *tarnv1.OwnSettings) bool {
+	return slices.Equal(a.GetWriters(), b.GetWriters()) && slices.Equal(a.GetReaders(), b.GetReaders()) && proto.Equal(a.GetRuleIds(), b.GetRuleIds())
 }
 
 // OwnText returns the text in which a dataset records settings.
@@ -42,6 +46,7 @@ func ParseOwn(text string) *tarnv1.OwnSettings {
 func FitOwn(own *tarnv1.OwnSettings) {
 	if !fits(own) {
 		OmitRules(own)
+		own.RuleIds = nil
 	}
 	if !fits(own) {
 		own.Keeps = nil
@@ -53,6 +58,7 @@ func FitOwn(own *tarnv1.OwnSettings) {
 func fits(own *tarnv1.OwnSettings) bool {
 	const names = 200
 	entries := len(own.GetWriters()) + len(own.GetReaders()) + len(own.GetSpecs()) + len(own.GetKeeps())
+	entries += len(own.GetRuleIds().GetWriting()) + len(own.GetRuleIds().GetReading())
 	return proto.Size(own)+4*entries+names <= maxOwnText
 }
 

@@ -202,7 +202,6 @@ func (r *tree) recoverFromOffsite() {
 	r.sh(box, strings.Split(advice, "\n")[0])
 	r.until(s3, "tarn offsite recover "+box)
 	r.differs("local copy", "s1#usb count as lost")
-	r.differs("denied client", "repeat the denials since its backup")
 	if strings.Contains(r.sh(s3, "tarn message list"), "Member srv/docs lacks") { // it is newer than the backup
 		r.differs("own rules", "its access rules")
 	}

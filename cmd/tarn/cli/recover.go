@@ -208,8 +208,7 @@ func (a *app) planRecovery(ctx context.Context, req *tarnv1.RecoverSharesRequest
 const formerHostsWarning = `The hosts that had these shares have to stay off, reach the cluster, or be wiped:
   A host that is only cut off may still serve them, and answer at the service addresses that the new host gets.
   A host that boots and reaches a former control plane serves them again.
-  Either host stops for good as soon as a node of this cluster answers it.
-If you have restored the control plane, repeat the denials since its backup: an off-site copy knows no client.`
+  Either host stops for good as soon as a node of this cluster answers it.`
 
 // hasFormerHosts reports whether a recovered share takes the place of one that a silent host may still have.
 func hasFormerHosts(s *tarnv1.RecoveredShare) bool {

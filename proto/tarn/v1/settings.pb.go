@@ -35,7 +35,9 @@ type OwnSettings struct {
 	// The share has rules that are not listed: they are too many, or the host must not know them.
 	RulesOmitted bool `protobuf:"varint,5,opt,name=rules_omitted,json=rulesOmitted,proto3" json:"rules_omitted,omitempty"`
 	// The own retention policies of a member's replicas, by HOST-ID#POOL.
-	Keeps         map[string]string `protobuf:"bytes,6,rep,name=keeps,proto3" json:"keeps,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Keeps map[string]string `protobuf:"bytes,6,rep,name=keeps,proto3" json:"keeps,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// On an off-site host, which must not know the clients: its access rules, unless they are too many.
+	RuleIds       *RuleIds `protobuf:"bytes,7,opt,name=rule_ids,json=ruleIds,proto3" json:"rule_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,18 +114,79 @@ func (x *OwnSettings) GetKeeps() map[string]string {
 	return nil
 }
 
+func (x *OwnSettings) GetRuleIds() *RuleIds {
+	if x != nil {
+		return x.RuleIds
+	}
+	return nil
+}
+
+// RuleIds names access rules by the ends of their ids, and by level.
+type RuleIds struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Writing       []string               `protobuf:"bytes,1,rep,name=writing,proto3" json:"writing,omitempty"`
+	Reading       []string               `protobuf:"bytes,2,rep,name=reading,proto3" json:"reading,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RuleIds) Reset() {
+	*x = RuleIds{}
+	mi := &file_tarn_v1_settings_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RuleIds) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RuleIds) ProtoMessage() {}
+
+func (x *RuleIds) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_settings_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RuleIds.ProtoReflect.Descriptor instead.
+func (*RuleIds) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_settings_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RuleIds) GetWriting() []string {
+	if x != nil {
+		return x.Writing
+	}
+	return nil
+}
+
+func (x *RuleIds) GetReading() []string {
+	if x != nil {
+		return x.Reading
+	}
+	return nil
+}
+
 var File_tarn_v1_settings_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_settings_proto_rawDesc = "" +
 	"\n" +
-	"\x16tarn/v1/settings.proto\x12\atarn.v1\"\xe4\x02\n" +
+	"\x16tarn/v1/settings.proto\x12\atarn.v1\"\x91\x03\n" +
 	"\vOwnSettings\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x125\n" +
 	"\x05specs\x18\x02 \x03(\v2\x1f.tarn.v1.OwnSettings.SpecsEntryR\x05specs\x12\x18\n" +
 	"\awriters\x18\x03 \x03(\tR\awriters\x12\x18\n" +
 	"\areaders\x18\x04 \x03(\tR\areaders\x12#\n" +
 	"\rrules_omitted\x18\x05 \x01(\bR\frulesOmitted\x125\n" +
-	"\x05keeps\x18\x06 \x03(\v2\x1f.tarn.v1.OwnSettings.KeepsEntryR\x05keeps\x1a8\n" +
+	"\x05keeps\x18\x06 \x03(\v2\x1f.tarn.v1.OwnSettings.KeepsEntryR\x05keeps\x12+\n" +
+	"\brule_ids\x18\a \x01(\v2\x10.tarn.v1.RuleIdsR\aruleIds\x1a8\n" +
 	"\n" +
 	"SpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -131,7 +194,10 @@ const file_tarn_v1_settings_proto_rawDesc = "" +
 	"\n" +
 	"KeepsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"=\n" +
+	"\aRuleIds\x12\x18\n" +
+	"\awriting\x18\x01 \x03(\tR\awriting\x12\x18\n" +
+	"\areading\x18\x02 \x03(\tR\areadingB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_settings_proto_rawDescOnce sync.Once
@@ -145,20 +211,22 @@ func file_tarn_v1_settings_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_settings_proto_rawDescData
 }
 
-var file_tarn_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_tarn_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_tarn_v1_settings_proto_goTypes = []any{
 	(*OwnSettings)(nil), // 0: tarn.v1.OwnSettings
-	nil,                 // 1: tarn.v1.OwnSettings.SpecsEntry
-	nil,                 // 2: tarn.v1.OwnSettings.KeepsEntry
+	(*RuleIds)(nil),     // 1: tarn.v1.RuleIds
+	nil,                 // 2: tarn.v1.OwnSettings.SpecsEntry
+	nil,                 // 3: tarn.v1.OwnSettings.KeepsEntry
 }
 var file_tarn_v1_settings_proto_depIdxs = []int32{
-	1, // 0: tarn.v1.OwnSettings.specs:type_name -> tarn.v1.OwnSettings.SpecsEntry
-	2, // 1: tarn.v1.OwnSettings.keeps:type_name -> tarn.v1.OwnSettings.KeepsEntry
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	2, // 0: tarn.v1.OwnSettings.specs:type_name -> tarn.v1.OwnSettings.SpecsEntry
+	3, // 1: tarn.v1.OwnSettings.keeps:type_name -> tarn.v1.OwnSettings.KeepsEntry
+	1, // 2: tarn.v1.OwnSettings.rule_ids:type_name -> tarn.v1.RuleIds
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_settings_proto_init() }
@@ -172,7 +240,7 @@ func file_tarn_v1_settings_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_settings_proto_rawDesc), len(file_tarn_v1_settings_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
