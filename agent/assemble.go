@@ -68,7 +68,7 @@ func (a *Agent) assemble() (err error) {
 	if a.ring, err = a.newRing(); err != nil {
 		return err
 	}
-	a.turns = &offsite.Turns{Dir: a.cfg.PaceDir(), Size: a.workers.GroupSize, Assigned: a.workers.Assignments}
+	a.turns = &offsite.Turns{Dir: a.cfg.PaceDir(), Size: a.workers.GroupSize, Assigned: a.workers.Assignments, Logger: a.cfg.Logger}
 	a.ports = &nfsPorts{dial: a.cfg.Dial, assignments: a.workers.Assignments}
 
 	// A worker for each replica.

@@ -7,12 +7,36 @@ import (
 
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
+	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// OneInstant reports whether a share belongs to a group that fails over to one instant.
-func OneInstant(s *tarnv1.Share) bool {
-	return s.GetGroupId() != "" && extraspec.OneInstant(s.GetExtraSpecs())
+// OneInstant reports whether a share belongs to a group that fails over to one instant. That is the default, unless it
+// would cost a snapshot of each member in each round.
+func (s *state) OneInstant(share *tarnv1.Share) bool {
+	specs := share.GetExtraSpecs()
+	switch {
+	case share.GetGroupId() == "" || !extraspec.AllowsInstants(specs):
+		return false
+	case s.minVersion < Version15:
+		return extraspec.OneInstant(specs)
+	}
+	return !wantsNewest(share) && (extraspec.OneInstant(specs) || !s.NeedsWholeRounds(share))
+}
+
+// wantsNewest reports whether the present promotion of a share goes on from the newest state of each member.
+func wantsNewest(s *tarnv1.Share) bool {
+	return preparedPromotion(s).GetConsent().GetNewest() || isFencing(s) && s.GetFencing().GetConsent().GetNewest()
+}
+
+// NeedsWholeRounds reports whether a host at home of a share's group knows only instants with a snapshot of each member.
+func (s *state) NeedsWholeRounds(share *tarnv1.Share) bool {
+	for r := range s.replicasOf(share.GetGroupId()) {
+		if h, _ := s.Host(r.GetHostId()); !h.GetOffsite() && release.Of(h) < release.IdleInstants {
+			return true
+		}
+	}
+	return false
 }
 
 // keepsInstants reports whether a host can have a replica of such a group. An off-site copy never takes over.
@@ -24,8 +48,9 @@ func keepsInstants(h *tarnv1.Host) bool {
 func (tx *txn) checkInstantChange(old, next *tarnv1.Share) *Error {
 	const field = "extra_specs." + extraspec.OneInstantKey
 	wanted := extraspec.OneInstant(next.GetExtraSpecs())
+	same := wanted == extraspec.OneInstant(old.GetExtraSpecs())
 	switch {
-	case wanted == extraspec.OneInstant(old.GetExtraSpecs()):
+	case same && tx.s.OneInstant(old) == tx.s.OneInstant(next):
 		return nil
 	case promoting(old):
 		return refuseFor(cause.PromotionRunning, field, "a promotion of the share is running; wait or cancel it first")
@@ -65,7 +90,7 @@ func lastStay(m *tarnv1.Share, name string) *tarnv1.MemberStay {
 
 // notePath records the present path in next, the changed record of a member whose owner has left the name dataset.
 func (tx *txn) notePath(next *tarnv1.Share, owner *tarnv1.Replica, dataset string) {
-	if tx.s.minVersion < Version14 || !OneInstant(next) || !IsMember(next) {
+	if tx.s.minVersion < Version14 || !tx.s.OneInstant(next) || !IsMember(next) {
 		return
 	}
 	next.Stays = Stays(next)
@@ -77,7 +102,7 @@ func (tx *txn) notePath(next *tarnv1.Share, owner *tarnv1.Replica, dataset strin
 // takeNameOfInstant gives a member that moves by force the name that its copy still has, and the path of that time.
 // It cannot wait for a survey, because the names decide which members a revert pauses.
 func (tx *txn) takeNameOfInstant(m *tarnv1.Share) {
-	if tx.s.minVersion < Version14 || !OneInstant(m) || m.GetFencing().GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
+	if tx.s.minVersion < Version14 || !tx.s.OneInstant(m) || m.GetFencing().GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
 		return
 	}
 	owner, _ := tx.owner(m)
@@ -93,4 +118,11 @@ func (tx *txn) takeNameOfInstant(m *tarnv1.Share) {
 	}
 	tx.renameMember(next, group, name)
 	tx.saveShare(m, next)
+}
+
+// touchTrees has the assignments of all groups sent again, since their default has changed.
+func (tx *txn) touchTrees() {
+	for m := range tx.s.shares.from(shareByGroup, &tarnv1.Share{}, func(s *tarnv1.Share) bool { return s.GetGroupId() != "" }) {
+		tx.touchShare(m.GetId())
+	}
 }

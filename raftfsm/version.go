@@ -59,6 +59,7 @@ const (
 	// Version15 is not released yet. It is the version of every new verb, and of every change to Apply.
 	// It adds comparisons of copies, and tarn:verify. A member inherits from the member above it, and gets back the settings
 	// that its dataset has recorded. A restored share loses the rights that its datasets know to have ended.
+	// A group fails over to one instant by default.
 	Version15 = 15
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version15
@@ -104,6 +105,7 @@ func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) *Error {
 	former := tx.s.minVersion
 	if tx.s.minVersion = max(former, c.GetVersion()); former < Version15 && tx.s.minVersion >= Version15 {
 		tx.keepMembersAsTheyAre()
+		tx.touchTrees()
 	}
 	tx.s.outcomeBytes = 0 // outcomeSize depends on the version
 	for kept := range tx.s.outcomes.all() {

@@ -51,10 +51,11 @@ func (c *Cadence) round(ctx context.Context) error {
 	c.recordChangeTimes(unsure, there, begun)
 	unchecked := c.recheckCursors(ctx, due)
 	batch := wholeSet(c.withSoundCursors(ctx, c.selectSnapshots(due, there, begun, exact, flushed)), due)
-	batch, err = c.takeInstants(ctx, batch)
-	if len(batch) > 0 {
-		err = errors.Join(err, c.take(ctx, batch))
+	err = c.takeRound(ctx, batch)
+	if exact && flushed {
+		c.proveIdle(due, there)
 	}
+	err = errors.Join(err, c.proveInstants(ctx, due))
 	c.publish(due)
 	return errors.Join(unchecked, err)
 }
@@ -217,7 +218,7 @@ func (c *Cadence) recordVersions(e *entry, asked inventory.Moment, versions zfs.
 		}
 	}
 	if head := versions.Newest(); head.GUID != e.seen.Head.GUID {
-		e.seen.Head, e.seen.AsOf = head, time.Time{}
+		e.seen.Head, e.seen.AsOf, e.proven = head, time.Time{}, false
 	}
 }
 
@@ -228,7 +229,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var batch []pending
-	changed := changedInstants(due, there)
+	renewed := renewedForTheirGroups(due, there)
 	c.quiet = false
 	for _, e := range due {
 		d := there.Replica(e.Replica, e.Dataset)
@@ -255,7 +256,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 		if clean && exact {
 			e.seen.AsOf, e.seen.Resynced = begun, e.serving
 		}
-		if name, ok := e.nextSnapshot(clean && !changed[e.Group]); ok {
+		if name, ok := e.nextSnapshot(clean && !renewed[e]); ok {
 			batch, e.renewing = append(batch, e.pending(name)), e.Renewals
 		} else if e.seen.Err != nil {
 			e.recordResult(nil, begun) // the snapshot that failed is no longer needed

@@ -22,7 +22,7 @@ type pending struct {
 	name string
 	// failing means that the last snapshot of its dataset has failed.
 	failing bool
-	// instant is the group with whose other members it is taken as one round, or "".
+	// instant is the group whose round its name tells, or "".
 	instant string
 	shape   uint32
 }
@@ -53,8 +53,12 @@ func (c *Cadence) take(ctx context.Context, batch []pending) error {
 	err := c.cfg.Engine.Snapshot(ctx, names...)
 	others := slices.DeleteFunc(slices.Clone(batch), pending.inSet)
 	switch {
-	case errors.Is(err, zfs.ErrUnsupported) && len(batch) > 1: // zfs-fuse takes one snapshot at a time
-	case err == nil || len(batch) == 1 || len(others) == 0:
+	case errors.Is(err, zfs.ErrUnsupported) && len(batch) > 1: // zfs-fuse takes one snapshot at a time, and can do no better
+		defer c.noteCall(batch, batch)
+	case err == nil:
+		c.noteCall(batch, batch)
+		return c.settle(ctx, batch, begun, nil)
+	case len(batch) == 1 || len(others) == 0:
 		return errors.Join(err, c.settle(ctx, batch, begun, err))
 	case len(others) < len(batch):
 		return errors.Join(c.take(ctx, slices.DeleteFunc(batch, func(p pending) bool { return !p.inSet() })), c.takeEach(ctx, others))
@@ -88,6 +92,7 @@ func (c *Cadence) takeEach(ctx context.Context, batch []pending) error {
 		}
 	}
 	if len(taken) > 0 {
+		c.noteCall(taken, nil)
 		errs = append(errs, c.settle(ctx, taken, begun, nil))
 	}
 	return errors.Join(errs...)
@@ -160,7 +165,7 @@ func (c *Cadence) addHead(e *entry, asked inventory.Moment, v zfs.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e.Catalog.Add(asked, v) {
-		e.seen.Head, e.seen.AsOf = v, time.Time{}
+		e.seen.Head, e.seen.AsOf, e.proven = v, time.Time{}, false
 	}
 }
 
@@ -192,13 +197,17 @@ func (c *Cadence) publish(due []*entry) {
 	defer c.mu.Unlock()
 	var heads []stream.Head
 	for _, e := range due {
-		if c.all[e.Replica] != e || e.seen.Head.GUID == 0 || len(e.Peers) == 0 {
+		if c.all[e.Replica] != e || len(e.Peers) == 0 {
+			continue
+		}
+		if e.seen.Head.GUID == 0 { // its dataset may be gone, and its former head is still on the board
+			c.cfg.Board.SetApart(e.Replica)
 			continue
 		}
 		heads = append(heads, stream.Head{
 			Share: e.Share, Replica: e.Replica, Epoch: e.Epoch, GUID: e.seen.Head.GUID, Created: e.seen.Head.Creation,
 			AsOf: e.seen.AsOf, Dirty: e.seen.Dirty, Peers: e.Peers, Froze: e.froze, Previous: e.previous,
-			Resynced: e.seen.Resynced,
+			Resynced: e.seen.Resynced, Apart: e.Group != "" && !e.proven,
 		})
 	}
 	c.cfg.Board.Publish(heads...)

@@ -55,9 +55,8 @@ const firstRound = 1e12
 // roundsPerShape is the range of the random part of a round.
 const roundsPerShape = 1e11
 
-// NewRound returns a sequence number for the snapshots that one call takes of all members of a group. It travels with
-// each of them, so a copy knows which ones belong together without a record of its own. It begins with the digest of the
-// tree's asof.Shape.
+// NewRound returns a sequence number for the snapshots that one call takes of the members of a group. It begins with the
+// digest of the tree's asof.Shape.
 func NewRound(shape uint32) uint64 {
 	return uint64(shape)*roundsPerShape + rand.Uint64N(roundsPerShape)
 }

@@ -2,104 +2,165 @@ package offsite
 
 import (
 	"cmp"
+	"encoding/json"
+	"errors"
+	"io/fs"
 	"maps"
-	"slices"
+	"os"
+	"path/filepath"
+	"time"
 
+	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
-// With tarn:one_instant a turn ends before the next one begins, so that a slow member arrives at a round that the others
-// have, too. A member that fails holds no other back.
+// instant has a snapshot for each member of a copy, by its replica's id. All are of one time on the source.
+type instant map[string]state
 
-// waitsForFellows reports whether other members have to finish the turn before this one pulls. A new member goes last,
-// since it would otherwise have only a round that the others lack.
-func (p *Pace) waitsForFellows() bool {
-	if !p.Assignment.GetOneInstant() || p.due && len(p.Rounds) > 0 {
-		return false
-	}
-	return !p.group.all(func(other *Pace) bool {
-		bothNew := p.due && len(other.Rounds) == 0
-		return !other.due || other.passed || bothNew
-	})
+// state is a snapshot, and the epoch in which it was the source's head.
+type state struct {
+	GUID  zfs.GUID `json:"guid"`
+	Epoch uint64   `json:"epoch"`
 }
 
-// tellFellows wakes the other members after a change that may end their wait, or move the instant.
-func (g *group) tellFellows(p *Pace) {
-	if p.Assignment.GetOneInstant() {
-		g.wake(func(other *Pace) bool { return other != p })
+// advance ends the turns that are complete, and begins the next one. It returns replicate.Place.Moment.
+func (t *Turns) advance(g *group) (moment time.Time) {
+	for !g.saving {
+		if bases := g.newBases(); bases != nil {
+			t.moveTo(g, bases)
+		} else if !g.ended && g.hasArrived() {
+			moment = later(moment, t.endTurn(g))
+		} else if g.wantsTurn() {
+			g.begin(g.rests())
+		} else {
+			break
+		}
 	}
+	return moment
 }
 
-// Instant implements replicate.Pace.
-func (p *Pace) Instant() (round uint64, known bool) {
-	assigned := p.turns.Assigned()
-	p.turns.mu.Lock()
-	defer p.turns.mu.Unlock()
-	standing := map[string]*Pace{}
-	for member := range p.group.members {
-		standing[member.Assignment.GetReplicaId()] = member
+// endTurn makes the goals the instant, if they are one. It returns their time if no member is left out.
+func (t *Turns) endTurn(g *group) (moment time.Time) {
+	next, created := instant{}, int64(0)
+	isInstant := !g.mixed
+	for p := range g.members {
+		if p.has(p.goal.GUID) && !p.goal.apart {
+			next[p.id()], created = p.goal.state, max(created, p.goal.created)
+		} else if p.counts() {
+			isInstant = false
+		}
+		if p.reached != p.goal.GUID && p.goal.GUID != 0 {
+			p.reached = p.goal.GUID
+			p.Wake()
+		}
 	}
-	var members []*Pace
-	for _, a := range assigned {
-		if !p.movesWith(a) {
+	if g.ended = true; !isInstant || len(next) == 0 || len(g.members) < g.size() {
+		return moment
+	}
+	if len(next) == len(g.members) {
+		moment = time.Unix(created, 0)
+	}
+	g.moved = false
+	t.moveTo(g, next)
+	return moment
+}
+
+// newBases returns the bases of a promotion or revert that came after the instant, once all members have them. Without
+// an instant they count only while they are the heads, since they may be of any age.
+func (g *group) newBases() instant {
+	bases := instant{}
+	var at time.Time
+	for p := range g.members {
+		if !p.counts() {
 			continue
 		}
-		member := standing[a.GetReplicaId()]
-		if member == nil || p.Assignment.GetSeal() && (!member.Sealed || member.Assignment.GetOpId() != a.GetOpId()) {
-			return 0, false
+		isNew := p.Base.Epoch > g.instant[p.id()].Epoch && (len(g.instant) > 0 || p.Base.GUID == p.Head)
+		if len(bases) == 0 {
+			at = p.Base.At
 		}
-		members = append(members, member)
+		if !isNew || !p.Base.At.Equal(at) || !p.has(p.Base.GUID) {
+			return nil
+		}
+		bases[p.id()] = state{p.Base.GUID, p.Base.Epoch}
 	}
-	return commonRound(members), slices.Contains(members, p)
+	if len(bases) == 0 || len(g.members) < g.size() {
+		return nil
+	}
+	return bases
 }
 
-// movesWith reports whether a promotion of the replica takes another one along.
-func (p *Pace) movesWith(a *tarnv1.Assignment) bool {
-	own := p.Assignment
-	if a.GetGroupId() != own.GetGroupId() || a.GetPool() != p.pool {
-		return false
+// moveTo records the next instant before any member hears of it, so that all go on from the same one after a restart.
+// It lets go of Turns.mu meanwhile.
+func (t *Turns) moveTo(g *group, next instant) {
+	former := g.instant
+	if !maps.Equal(former, next) {
+		g.saving = true
+		t.mu.Unlock()
+		t.save(g.file, next)
+		t.mu.Lock()
+		g.instant, g.saving = next, false
 	}
-	if own.GetSeal() {
-		return a.GetOpId() == own.GetOpId()
+	for p := range g.members {
+		mustLook := p.late || p.Sealed || former[p.id()] != next[p.id()]
+		if p.late, p.filling = false, p.filling && next[p.id()].GUID == 0; mustLook {
+			p.Wake()
+		}
 	}
-	return a.GetRole() == tarnv1.Role_ROLE_SECONDARY || a.GetSeal()
 }
 
-// commonRound returns the newest round that the members share, or 0. It leaves out a member that shares none with those
-// that were here before it, as a new one.
-func commonRound(members []*Pace) (newest uint64) {
-	var common map[uint64]zfs.Version
-	for _, p := range bySeniority(members) {
-		shared := maps.Clone(p.Rounds)
-		if common != nil {
-			maps.DeleteFunc(shared, func(id uint64, _ zfs.Version) bool { return common[id].GUID == 0 })
-		}
-		if len(shared) > 0 {
-			for id, v := range shared {
-				v.CreateTXG = max(v.CreateTXG, common[id].CreateTXG) // when the round was complete
-				shared[id] = v
-			}
-			common = shared
+// isSealed reports whether all members that take part in a forced promotion get no more snapshots.
+func (g *group) isSealed(op string, assigned []*tarnv1.Assignment) bool {
+	sealed := map[string]bool{}
+	for p := range g.members {
+		sealed[p.id()] = p.Sealed && p.Assignment.GetOpId() == op
+	}
+	for _, a := range assigned {
+		isMember := a.GetGroupId() == g.id && a.GetPool() == g.pool
+		if isMember && a.GetOpId() == op && !sealed[a.GetReplicaId()] {
+			return false
 		}
 	}
-	for id, v := range common {
-		if cmp.Or(cmp.Compare(v.CreateTXG, common[newest].CreateTXG), cmp.Compare(id, newest)) > 0 {
-			newest = id
-		}
-	}
-	return newest
+	return !g.saving
 }
 
-// bySeniority orders members by the arrival of their oldest rounds. All are on one pool.
-func bySeniority(members []*Pace) []*Pace {
-	oldest := map[*Pace]uint64{}
-	for _, p := range members {
-		for _, v := range p.Rounds {
-			oldest[p] = min(cmp.Or(oldest[p], v.CreateTXG), v.CreateTXG)
-		}
+// Forget implements replicate.Pace.
+func (p *Pace) Forget(a *tarnv1.Assignment) {
+	if !p.forgotten {
+		p.forgotten = true
+		p.turns.forget(p.turns.file(a))
 	}
-	return slices.SortedFunc(slices.Values(members), func(a, b *Pace) int {
-		return cmp.Or(cmp.Compare(oldest[a], oldest[b]), cmp.Compare(a.Assignment.GetReplicaId(), b.Assignment.GetReplicaId()))
-	})
+}
+
+// file returns the record of the copy of a group, given the assignment of one of its replicas.
+func (t *Turns) file(a *tarnv1.Assignment) string {
+	return filepath.Join(t.Dir, "instant."+cmp.Or(a.GetGroupReplicaId(), a.GetReplicaId())+".json")
+}
+
+// load returns the recorded instant of a group. Without one, the next turn brings another.
+func (t *Turns) load(file string) (last instant) {
+	data, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(data, &last)
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		return last
+	}
+	t.Logger.Warn("the last instant of a tree is unknown until its next one", "file", file, "err", err)
+	return nil
+}
+
+// save records an instant. If that fails it removes the former one, whose snapshots are about to go.
+func (t *Turns) save(file string, next instant) {
+	data, _ := json.Marshal(next) // it has only numbers
+	if err := durable.Replace(file, data); err != nil {
+		t.Logger.Warn("the last instant of a tree will be unknown after a restart", "file", file, "err", err)
+		t.forget(file)
+	}
+}
+
+func (t *Turns) forget(file string) {
+	if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.Logger.Warn("the record of a former instant stays", "err", err)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -25,7 +26,7 @@ const (
 	lockedPause = 5 * time.Second
 )
 
-// Pace decides when one replica that may be away pulls. During a catch-up it holds a shared lock, which LockPool waits
+// Pace decides when one replica pulls. One that may be away holds a shared lock during a catch-up, which LockPool waits
 // for. It implements replicate.Pace.
 type Pace struct {
 	turns *Turns
@@ -35,13 +36,23 @@ type Pace struct {
 	// Turns.mu guards the other fields.
 	replicate.Standing
 	group *group // nil unless the replica takes turns
-	// goal is the snapshot up to which the replica pulls in its group's turn; 0 for the newest.
-	goal zfs.GUID
-	// due means that it has yet to finish the turn, and busy that it is working on that.
-	due, busy bool
-	// passed means that it cannot work on the turn now, as after a failure. seenTurn is the last turn that it was free to take.
-	passed   bool
-	seenTurn int
+	// goal is the source's head when the group's turn began.
+	goal goal
+	// due means that it has yet to finish the turn, busy that it pulls, and underWay that a further stream belongs to that.
+	due, busy, underWay bool
+	// passed means that it cannot work on the turn now, as after a failure.
+	passed bool
+	// seenTurn is the last turn that it was free to take, pulledIn the last for which it has pulled, and finishedIn the
+	// last in which that has ended.
+	seenTurn, pulledIn, finishedIn int
+	// filling means that it is new or is sent anew, and has not caught up since.
+	filling bool
+	// late means that it has missed a goal since the last instant. It then does not run ahead.
+	late bool
+	// reached is replicate.Place.Reached.
+	reached zfs.GUID
+	// forgotten means that Forget has nothing more to do.
+	forgotten bool
 }
 
 func hoursOf(a *tarnv1.Assignment) extraspec.Hours {
@@ -82,19 +93,50 @@ func presentZone(file string) *time.Location {
 }
 
 // Stand implements replicate.Pace.
-func (p *Pace) Stand(now replicate.Standing) time.Time {
+func (p *Pace) Stand(now replicate.Standing) (place replicate.Place) {
+	var assigned []*tarnv1.Assignment
+	if now.Assignment.GetSeal() {
+		assigned = p.turns.Assigned()
+	}
 	p.turns.mu.Lock()
 	defer p.turns.mu.Unlock()
-	moved := p.Head != now.Head
-	news := p.group == nil || moved || p.Sealed != now.Sealed || len(p.Rounds) != len(now.Rounds) || p.Assignment.GetOpId() != now.Assignment.GetOpId()
+	moved, sealed := p.Head != now.Head, now.Sealed && !p.Sealed
 	if p.Standing = now; p.group == nil {
 		p.turns.join(p)
 	}
-	if p.seenTurn = p.group.turn; news {
-		p.group.tellFellows(p)
+	g := p.group
+	if p.seenTurn = g.turn; g.size == nil {
+		return place
 	}
-	p.group.moved = p.group.moved || moved
-	return p.group.completed()
+	g.moved = g.moved || moved
+	g.note(p)
+	place.Moment = p.turns.advance(g)
+	if place.Unsettled = now.Assignment.GetSeal() && !g.isSealed(now.Assignment.GetOpId(), assigned); sealed && !place.Unsettled {
+		g.wake(func(other *Pace) bool { return other != p })
+	}
+	place.Instant = g.instant[p.id()].GUID
+	place.Reached, place.Filling = cmp.Or(p.reached, place.Instant), !p.counts() || len(g.instant) > 0 && place.Instant == 0
+	return place
+}
+
+func (p *Pace) id() string { return p.Assignment.GetReplicaId() }
+
+func (p *Pace) has(snapshot zfs.GUID) bool {
+	_, found := p.Versions.Find(snapshot)
+	return found && snapshot != 0
+}
+
+// counts reports whether the next instant waits for the replica. The first one waits for all.
+func (p *Pace) counts() bool { return !p.filling || len(p.group.instant) == 0 }
+
+// Needed implements replicate.Pace.
+func (p *Pace) Needed() (snapshots []zfs.GUID) {
+	p.turns.mu.Lock()
+	defer p.turns.mu.Unlock()
+	if p.group == nil {
+		return nil
+	}
+	return slices.DeleteFunc([]zfs.GUID{p.group.instant[p.id()].GUID, p.goal.GUID}, func(g zfs.GUID) bool { return g == 0 })
 }
 
 // Take implements replicate.Pace. An urgent pull skips the pause, but not the hours.
@@ -104,11 +146,13 @@ func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) (time.Duration, zfs.GUID)
 	}
 	p.turns.mu.Lock()
 	defer p.turns.mu.Unlock()
-	left := pauseOf(a) - time.Now().Round(0).Sub(p.group.caughtUp).Abs() // the wall clock counts while the host sleeps
-	if !p.due && left > 0 && !urgent && !p.group.mayRepeat() {
+	g := p.group
+	p.filling = p.filling || p.Head == 0
+	left, mayGoOn := g.restLeft(a), p.due || p.underWay || urgent
+	if left > 0 && !mayGoOn && !g.mayRepeat() {
 		return left, 0
 	}
-	if !p.due && p.waitsForFellows() {
+	if !p.due && p.late && g.isOpen() {
 		return time.Minute, 0
 	}
 	if p.lock == nil && a.GetOffsite() != nil {
@@ -117,26 +161,40 @@ func (p *Pace) Take(a *tarnv1.Assignment, urgent bool) (time.Duration, zfs.GUID)
 			return lockedPause, 0 // a lock that cannot be made is no reason to fall behind
 		}
 	}
-	if !p.due {
-		p.group.begin(left > 0 && !urgent)
+	if !p.due && !g.isOpen() && !g.saving {
+		g.begin(left > 0 && !mayGoOn)
 	}
-	if p.due, p.passed = true, false; p.waitsForFellows() {
-		p.seenTurn = 0
-		return time.Minute, 0
+	p.busy, p.underWay, p.passed = true, true, false
+	if p.due {
+		p.pulledIn, p.finishedIn = g.turn, 0
+		return 0, p.goal.GUID
 	}
-	p.busy = true
-	return 0, p.goal
+	p.pulledIn = 0
+	return 0, p.announced().GUID
+}
+
+// announced returns the source's present head as a goal, which is zero for a share without a group.
+func (p *Pace) announced() goal {
+	if seen, ok := p.Source(); ok && p.group.size != nil {
+		return goal{state{seen.GUID, seen.Epoch}, seen.Created.Unix(), seen.Apart, seen.Final}
+	}
+	return goal{}
 }
 
 // Finish implements replicate.Pace. With arrived the group's pause begins.
 func (p *Pace) Finish(arrived bool) {
 	p.turns.mu.Lock()
 	defer p.turns.mu.Unlock()
-	if p.due = false; arrived && p.group != nil {
-		p.group.caughtUp = time.Now()
+	g := p.group
+	if p.underWay = false; g == nil {
+		return
 	}
-	if p.group != nil {
-		p.group.tellFellows(p)
+	if arrived {
+		g.caughtUp = time.Now()
+	}
+	p.finishedIn = p.pulledIn
+	if p.filling {
+		p.filling, g.stale = false, true
 	}
 }
 
@@ -150,7 +208,7 @@ func (p *Pace) Rest() {
 	defer p.turns.mu.Unlock()
 	if p.due && !p.passed && p.seenTurn == p.group.turn {
 		p.passed = true
-		p.group.tellFellows(p)
+		p.Wake() // the next turn may begin now
 	}
 	if p.busy {
 		if p.busy = false; p.group.mayRepeat() {

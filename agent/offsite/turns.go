@@ -2,31 +2,32 @@ package offsite
 
 import (
 	"cmp"
+	"log/slog"
 	"maps"
 	"sync"
 	"time"
 
-	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The copies of a group rest and wake as one. A turn begins with the heads that the source has at that time, which are
-// of one round of snapshots. Each member pulls up to its own head among those, and no further. When all have arrived,
-// the pool has a moment of the whole tree. A share without a group is a group of one, which needs no such goal.
+// A turn begins with the heads that the source has at that time, which are of one instant. Each member of the copy pulls
+// up to its own head among those, and keeps it. When all have arrived, that instant is the copy's. Meanwhile the fast
+// members run ahead. Copies that may be away rest between their turns. A share without a group has no goals.
 
-// maxRepeats limits the turns that follow at once on one that has completed no moment.
+// maxRepeats limits the turns that follow at once on one that has completed no instant.
 const maxRepeats = 3
 
-// Turns has the groups of a host's replicas that may be away, or that have tarn:one_instant. Safe for concurrent use.
+// Turns has the groups of a host's replicas that take turns. Safe for concurrent use.
 type Turns struct {
-	// Dir is the directory of the pools' locks.
+	// Dir is the directory of the pools' locks, and of the records of instants.
 	Dir string
 	// ZoneFile has the time zone of the replicas' hours. Default: /etc/localtime.
 	ZoneFile string
 	// Size returns the number of a group's shares that are assigned to a pool.
 	Size func(pool, groupID string) int
-	// Assigned returns the host's assignments. Only groups with tarn:one_instant need it.
+	// Assigned returns the host's assignments.
 	Assigned func() []*tarnv1.Assignment
+	Logger   *slog.Logger
 
 	mu     sync.Mutex
 	groups map[groupKey]*group
@@ -41,13 +42,29 @@ type group struct {
 	size     func() int
 	members  map[*Pace]bool
 	caughtUp time.Time
-	// at is the time of the members' goals, or zero if one of them has none.
-	at time.Time
-	// moved means that a member has received something since the last moment.
+	// moved means that a member has received something since the last instant.
 	moved   bool
 	repeats int
-	// turn counts the turns.
-	turn int
+	// turn counts the turns. behind has the members that lack their goals, and ended means that the turn was judged.
+	turn   int
+	behind map[*Pace]bool
+	ended  bool
+	// mixed means that the goals are of different times, although none is apart.
+	mixed bool
+	// stale means that another turn would have other goals or members.
+	stale bool
+	// instant is the last one. saving means that the next one is being recorded in file.
+	instant instant
+	file    string
+	saving  bool
+}
+
+// goal is a head of the source. It is zero if the source has announced none.
+type goal struct {
+	state
+	created int64 // in seconds since 1970
+	// apart and final are those of stream.Seen.
+	apart, final bool
 }
 
 // Pace returns the pace for a new worker on a pool.
@@ -60,7 +77,7 @@ func (t *Turns) Resting() map[string]bool {
 	ids := map[string]bool{}
 	for _, g := range t.groups {
 		for p := range g.members {
-			ids[p.Assignment.GetReplicaId()] = !p.due && !p.busy && time.Now().Round(0).Sub(g.caughtUp).Abs() < pauseOf(p.Assignment)
+			ids[p.id()] = !p.due && !p.busy && g.restLeft(p.Assignment) > 0
 		}
 	}
 	return ids
@@ -73,11 +90,16 @@ func (t *Turns) join(p *Pace) {
 	if t.groups == nil {
 		t.groups = map[groupKey]*group{}
 	}
-	g := cmp.Or(t.groups[key], &group{groupKey: key, members: map[*Pace]bool{}})
-	if id != "" {
-		g.size = func() int { return t.Size(key.pool, id) }
+	g := t.groups[key]
+	if g == nil {
+		g = &group{groupKey: key, members: map[*Pace]bool{}, ended: true, turn: 1}
 	}
-	t.groups[key], p.group, g.members[p] = g, g, true
+	if id != "" && g.size == nil {
+		g.size, g.file = func() int { return t.Size(key.pool, id) }, t.file(p.Assignment)
+		g.instant = t.load(g.file)
+	}
+	t.groups[key], p.group, g.members[p], g.stale = g, g, true, true
+	p.filling, p.forgotten = g.instant[p.id()].GUID == 0, false
 	g.endRest()
 }
 
@@ -87,9 +109,20 @@ func (t *Turns) leave(p *Pace) {
 	if delete(g.members, p); len(g.members) == 0 {
 		delete(t.groups, g.groupKey)
 	}
-	p.group, p.goal, p.due = nil, 0, false
-	g.tellFellows(p)
+	delete(g.behind, p)
+	p.group, p.goal, p.due, p.underWay, p.reached = nil, goal{}, false, false, 0
+	p.pulledIn, p.finishedIn = 0, 0
+	g.stale, g.ended = true, true
+	for other := range g.members { // any one can begin the next turn
+		other.Wake()
+		break
+	}
 	g.endRest()
+}
+
+// restLeft returns how long the group still rests, by the wall clock, which counts while the host sleeps.
+func (g *group) restLeft(a *tarnv1.Assignment) time.Duration {
+	return pauseOf(a) - time.Now().Round(0).Sub(g.caughtUp).Abs()
 }
 
 func (g *group) endRest() {
@@ -107,7 +140,57 @@ func (g *group) wake(which func(*Pace) bool) {
 	}
 }
 
-// begin starts a turn. repeated means that it does so because the last one has completed no moment.
+// note takes in where a member stands.
+func (g *group) note(p *Pace) {
+	p.due = p.due && p.finishedIn != g.turn
+	if p.has(p.goal.GUID) {
+		delete(g.behind, p)
+		p.due = false
+	} else if p.goal.GUID != 0 && !g.behind[p] { // it has lost the snapshot
+		g.behind[p], g.stale = true, true
+	}
+	g.stale = g.stale || p.announced() != p.goal
+}
+
+// isOpen reports whether members still work on a turn that can end in an instant.
+func (g *group) isOpen() bool {
+	if g.ended || g.mixed {
+		return false
+	}
+	for p := range g.behind {
+		if p.counts() && p.due && !p.passed {
+			return g.all(func(p *Pace) bool { return !p.goal.apart || !p.counts() })
+		}
+	}
+	return false
+}
+
+// hasArrived reports whether all members that count have the goals that the source has announced.
+func (g *group) hasArrived() bool {
+	for p := range g.behind {
+		if p.counts() {
+			return false
+		}
+	}
+	return true
+}
+
+// wantsTurn reports whether a turn begins although no member asks for a pull.
+func (g *group) wantsTurn() bool {
+	if !g.stale || g.isOpen() {
+		return false
+	}
+	return !g.rests() || g.mayRepeat() || g.all(func(p *Pace) bool { return p.Head == p.announced().GUID })
+}
+
+func (g *group) rests() bool {
+	for p := range g.members { // all have the same pause
+		return g.restLeft(p.Assignment) > 0
+	}
+	return false
+}
+
+// begin starts a turn. repeated means that it does so because the last one has completed no instant.
 func (g *group) begin(repeated bool) {
 	if g.repeats++; !repeated {
 		g.repeats = 0
@@ -115,45 +198,45 @@ func (g *group) begin(repeated bool) {
 	if g.size == nil {
 		return
 	}
-	heads := g.sourceHeads()
-	g.turn++
-	g.at = g.timeOf(heads)
+	goals, missed := g.sourceHeads(), g.behind
+	g.mixed = isMixed(goals)
+	g.turn, g.behind, g.ended, g.stale = g.turn+1, map[*Pace]bool{}, false, false
 	for p := range g.members {
-		p.goal = heads[p].GUID
-		p.due = p.goal != p.Head || p.goal == 0
-		p.passed = false
+		p.late = p.late || missed[p] && !p.due
+		p.goal, p.passed = goals[p], false
+		if p.due = !p.has(p.goal.GUID); p.due && p.goal.GUID != 0 {
+			g.behind[p] = true
+			p.Wake()
+		}
 	}
-	g.wake(func(p *Pace) bool { return p.due })
 }
 
-// sourceHeads returns the heads that the source has announced. It reads them until no announcement came in between.
-func (g *group) sourceHeads() (heads map[*Pace]stream.Seen) {
-	for range maxRepeats {
-		before := heads
-		heads = map[*Pace]stream.Seen{}
+// isMixed reports whether only some members have stopped. Their final snapshots are later than the heads of the others.
+func isMixed(goals map[*Pace]goal) bool {
+	isFinal := map[bool]bool{}
+	for _, g := range goals {
+		if g.GUID != 0 {
+			isFinal[g.final] = true
+		}
+	}
+	return len(isFinal) > 1
+}
+
+// sourceHeads returns the heads that the source has announced. It reads them until no announcement came in between, and
+// returns none if that takes too long.
+func (g *group) sourceHeads() map[*Pace]goal {
+	var before map[*Pace]goal
+	for range maxRepeats + 1 {
+		heads := map[*Pace]goal{}
 		for p := range g.members {
-			if seen, ok := p.Source(); ok {
-				heads[p] = seen
-			}
+			heads[p] = p.announced()
 		}
-		if before != nil && maps.EqualFunc(before, heads, func(a, b stream.Seen) bool { return a.GUID == b.GUID }) {
-			break
+		if maps.Equal(before, heads) {
+			return heads
 		}
+		before = heads
 	}
-	return heads
-}
-
-// timeOf returns the time of the newest of heads, or zero unless they are those of all members.
-func (g *group) timeOf(heads map[*Pace]stream.Seen) (at time.Time) {
-	if len(heads) < g.size() {
-		return at
-	}
-	for _, seen := range heads {
-		if seen.Created.After(at) {
-			at = seen.Created
-		}
-	}
-	return at
+	return nil
 }
 
 func (g *group) all(is func(*Pace) bool) bool {
@@ -165,25 +248,7 @@ func (g *group) all(is func(*Pace) bool) bool {
 	return true
 }
 
-// completed returns, once, the time of a moment that all members have reached: that of the turn, or the present one.
-func (g *group) completed() (at time.Time) {
-	if g.size == nil || !g.moved {
-		return at
-	}
-	if g.all(func(p *Pace) bool { return p.Head == p.goal }) {
-		at = g.at
-	}
-	if at.IsZero() && g.all(func(p *Pace) bool { seen, ok := p.Source(); return ok && seen.GUID == p.Head }) {
-		at = g.timeOf(g.sourceHeads())
-		if !g.all(func(p *Pace) bool { seen, _ := p.Source(); return seen.GUID == p.Head }) { // it has gone on meanwhile
-			return time.Time{}
-		}
-	}
-	g.moved = at.IsZero()
-	return at
-}
-
-// mayRepeat reports whether a turn has ended without a moment, so that another one need not wait for the pause.
+// mayRepeat reports whether a turn has ended without an instant, so that another one need not wait for the pause.
 func (g *group) mayRepeat() bool {
 	return g.size != nil && g.moved && g.repeats < maxRepeats && g.all(func(p *Pace) bool { return !p.busy })
 }

@@ -1,6 +1,9 @@
 package offsite
 
 import (
+	"cmp"
+	"log/slog"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,18 +21,32 @@ type member struct {
 	*Pace
 	assignment   *tarnv1.Assignment
 	head, source zfs.GUID
+	versions     zfs.History
+	base         replicate.Base
+	apart, final bool
+	place        replicate.Place
+}
+
+func newTurns(dir string, size int) *Turns {
+	return &Turns{Dir: dir, Size: func(string, string) int { return size }, Logger: slog.New(slog.DiscardHandler)}
+}
+
+func (m *member) receive(snapshot zfs.GUID) {
+	m.head, m.versions = snapshot, append(m.versions, zfs.Version{Kind: zfs.KindSnapshot, GUID: snapshot})
 }
 
 func newMember(turns *Turns, id, group string) *member {
-	return &member{Pace: turns.Pace("p"), assignment: &tarnv1.Assignment{ReplicaId: id, GroupId: group, Offsite: &tarnv1.Offsite{}}, source: 1}
+	assignment := &tarnv1.Assignment{ReplicaId: id, GroupId: group, GroupReplicaId: "a", Offsite: &tarnv1.Offsite{}}
+	return &member{Pace: turns.Pace("p"), assignment: assignment, source: 1}
 }
 
 func (m *member) stand() time.Time {
 	source := func() (seen stream.Seen, _ bool) {
-		seen.GUID, seen.Created = m.source, time.Unix(int64(m.source), 0)
+		seen.GUID, seen.Created, seen.Apart, seen.Final = m.source, time.Unix(int64(m.source), 0), m.apart, m.final
 		return seen, true
 	}
-	return m.Stand(replicate.Standing{Assignment: m.assignment, Head: m.head, Source: source, Wake: func() {}})
+	m.place = m.Stand(replicate.Standing{Assignment: m.assignment, Head: m.head, Versions: m.versions, Base: m.base, Source: source, Wake: func() {}})
+	return m.place.Moment
 }
 
 // work pulls once if the member is behind and may, and returns the moment that this completes.
@@ -41,9 +58,7 @@ func (m *member) work(urgent bool) time.Time {
 	if wait > 0 {
 		return time.Time{}
 	}
-	if m.head = until; until == 0 {
-		m.head = m.source
-	}
+	m.receive(cmp.Or(until, m.source))
 	m.Finish(true)
 	defer m.Rest()
 	return m.stand()
@@ -80,7 +95,8 @@ func TestPaceKeepsHoursPausesAndEjection(t *testing.T) {
 func TestEachMomentIsARoundThatAllMembersHave(t *testing.T) {
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
-		turns := &Turns{Dir: dir, Size: func(string, string) int { return 3 }}
+		turns := newTurns(dir, 3)
+		turns.forget(filepath.Join(dir, "instant.a.json"))
 		all := []*member{newMember(turns, "a", "g"), newMember(turns, "b", "g"), newMember(turns, "c", "g")}
 		rounds, has := map[int64][3]zfs.GUID{1: {1, 1, 1}}, map[[2]zfs.GUID]bool{}
 		var last int64
@@ -118,7 +134,7 @@ func TestEachMomentIsARoundThatAllMembersHave(t *testing.T) {
 }
 
 func TestGroupRestsAsOne(t *testing.T) {
-	turns := &Turns{Dir: t.TempDir(), Size: func(string, string) int { return 2 }}
+	turns := newTurns(t.TempDir(), 2)
 	a, b := newMember(turns, "a", "g"), newMember(turns, "b", "g")
 	a.stand()
 	b.stand()

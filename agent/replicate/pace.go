@@ -9,15 +9,14 @@ import (
 	"tarn/zfs"
 )
 
-// Pace decides when a secondary pulls that may be away, or that has tarn:one_instant. The copies of a group take their
-// turns together, and stop at snapshots of one moment. Only the goroutine of Run calls it.
+// Pace decides when a secondary pulls that may be away, or whose group fails over to one instant. The copies of a group
+// take their turns together, and so arrive at snapshots of one instant. Only the goroutine of Run calls it, except for
+// Open and Needed.
 type Pace interface {
-	// Stand tells it where the replica stands, before each action. If that completes a moment of the replica's group, it
-	// returns the time of that moment.
-	Stand(Standing) (moment time.Time)
-	// Instant returns the newest round that the members share, or 0. It is known once all of them stand, and in a forced
-	// promotion once all are sealed.
-	Instant() (round uint64, known bool)
+	// Stand tells it where the replica stands, before each action.
+	Stand(Standing) Place
+	// Needed returns the replica's snapshots of the last instant and of the next one.
+	Needed() []zfs.GUID
 	// Take returns how long the replica has to wait. With 0 its turn begins, or goes on up to the snapshot until. That
 	// is 0 for the newest.
 	Take(a *tarnv1.Assignment, urgent bool) (wait time.Duration, until zfs.GUID)
@@ -28,6 +27,29 @@ type Pace interface {
 	// Rest says that the replica has nothing to do, and Leave that it takes no more turns.
 	Rest()
 	Leave()
+	// Forget drops the record of the last instant of a group, whose copy has another role now.
+	Forget(*tarnv1.Assignment)
+}
+
+// Place is the part that a replica has in the instants of its group.
+type Place struct {
+	// Instant is its snapshot of the last instant, or 0. Reached is that of the last turn that has ended, even if a member
+	// was missing on the source.
+	Instant, Reached zfs.GUID
+	// Unsettled means that the replica is sealed, and that the instant may change until all members are.
+	Unsettled bool
+	// Filling means that the replica is new or is sent anew, and that the instants go on without it.
+	Filling bool
+	// Moment is the time of an instant of all members that this call has completed, or zero.
+	Moment time.Time
+}
+
+// Base is the snapshot from which a replica has gone on after the last promotion or revert. Those of one commit, which
+// have the same time, are of one instant.
+type Base struct {
+	GUID  zfs.GUID
+	Epoch uint64
+	At    time.Time
 }
 
 // Standing is the position of a replica that takes turns.
@@ -37,9 +59,10 @@ type Standing struct {
 	// Source returns the source's newest snapshot, and Wake makes the worker ask again. Any goroutine may call them.
 	Source func() (stream.Seen, bool)
 	Wake   func()
-	// Rounds has the replica's snapshots by naming.Round, and Sealed means that it gets no more. Both need tarn:one_instant.
-	Rounds map[uint64]zfs.Version
-	Sealed bool
+	// Versions are the replica's own. Sealed means that it gets no more.
+	Versions zfs.History
+	Sealed   bool
+	Base     Base
 }
 
 // next returns the next action. It leaves out the pulls whose turn has not come.
@@ -47,7 +70,9 @@ func (w *Worker) next() action {
 	pace := w.cfg.Pace
 	if w.s.rest, w.s.until = 0, 0; pace == nil || w.s.a.GetOffsite() == nil && !w.s.followsInstants() {
 		w.leaveTurns()
-		w.s.instant = instant{}
+		if w.s.instant = (instant{}); pace != nil && w.s.a.GetTree() != nil {
+			pace.Forget(w.s.a)
+		}
 		return w.afterParents(step(&w.s))
 	}
 	if w.s.pulling && !pace.Open(w.s.a) && !w.cfg.Lacks.Resume {
@@ -74,17 +99,20 @@ func (w *Worker) next() action {
 // stand tells the group where the replica stands, and learns of the group's moment and instant.
 func (w *Worker) stand(pace Pace) {
 	s := &w.s
-	now := Standing{Assignment: s.a, Head: s.head().GUID, Source: w.sourceHead, Wake: w.poke, Rounds: s.rounds(), Sealed: s.a.GetSeal() && s.acked()}
-	if moment := pace.Stand(now); !moment.IsZero() && s.a.GetOffsite() != nil {
-		s.moment = strconv.FormatInt(moment.Unix(), 10)
+	now := Standing{Assignment: s.a, Head: s.head().GUID, Source: w.sourceHead, Wake: w.poke, Sealed: s.a.GetSeal() && s.acked(), Base: s.base()}
+	if s.f.ds != nil && s.own() {
+		now.Versions = s.f.versions
 	}
-	if s.doubtInstant(); !s.followsInstants() {
+	place := pace.Stand(now)
+	if !place.Moment.IsZero() && s.a.GetOffsite() != nil {
+		s.moment = strconv.FormatInt(place.Moment.Unix(), 10)
+	}
+	if s.doubtInstant(); !s.followsInstants() || place.Unsettled {
 		return
 	}
-	if round, known := pace.Instant(); known {
-		s.instant = instant{snapshot: now.Rounds[round]}
-		w.finishResync()
-	}
+	snapshot, _ := s.f.versions.Find(place.Instant)
+	s.instant = instant{snapshot: snapshot, reached: place.Reached, filling: place.Filling}
+	w.finishResync()
 }
 
 // sourceHead implements Standing.Source.

@@ -80,7 +80,7 @@ func (w *Worker) describeRejoining(r *tarnv1.ReplicaReport) {
 // describe adds the fields that require an existing dataset to the report.
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	f, n := &w.s.f, w.s.reportedHead()
-	r.AtInstant = w.s.instant.snapshot.GUID != 0
+	r.AtInstant, r.Filling = w.s.instant.snapshot.GUID != 0, w.s.instant.filling
 	r.InstantShape, r.NewestShape = w.s.shapes()
 	served := w.s.lease && f.ds.Mounted && !f.ds.ReadOnly && w.s.exported(false)
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && (served || w.s.isSource() && !w.s.unclaimed())

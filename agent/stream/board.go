@@ -34,6 +34,8 @@ type Head struct {
 	// snapshot contains every write made before this host saw that resync request. Do not modify the
 	// map.
 	Resynced map[string]uint64
+	// Apart means that the head is not known to be of one instant with the other heads of its group.
+	Apart bool
 
 	properties uint64 // Properties.Serial; set by the Board
 	rollCall   uint64 // set by the Board
@@ -110,6 +112,16 @@ func (b *Board) CallRoll(replicaID string) {
 	}
 }
 
+// SetApart says that a replica's head is left out of the further instants of its group.
+func (b *Board) SetApart(replicaID string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if p := b.entries[replicaID]; p != nil && !p.head.Apart {
+		b.generation++
+		p.head.Apart, p.generation = true, b.generation
+	}
+}
+
 // Withdraw removes a replica's head. Its peers learn of the removal from a later poll.
 func (b *Board) Withdraw(replicaID string) {
 	b.mu.Lock()
@@ -121,6 +133,11 @@ func (b *Board) Withdraw(replicaID string) {
 	}
 	delete(b.entries, replicaID)
 	b.dropLocked(old.head.Peers, nil)
+	for _, peer := range old.head.Peers {
+		if old.head.Apart { // a brief answer would leave the head in the next instant
+			delete(b.told, peer)
+		}
+	}
 	b.generation++
 	b.wakeLocked()
 }
@@ -143,7 +160,7 @@ func (b *Board) wakeLocked() {
 
 func sameHead(a, b Head) bool {
 	return a.GUID == b.GUID && a.Epoch == b.Epoch && a.Frozen == b.Frozen && a.Share == b.Share && slices.Equal(a.Peers, b.Peers) &&
-		maps.Equal(a.Resynced, b.Resynced) && a.stoppedBy == b.stoppedBy
+		maps.Equal(a.Resynced, b.Resynced) && a.stoppedBy == b.stoppedBy && a.Apart == b.Apart
 }
 
 // These constants throttle complete answers. After a board with at least manyHeads heads has sent a
@@ -240,7 +257,7 @@ func (b *Board) stepBytes(replica string, base, to zfs.GUID) int64 {
 func (h Head) wire(now time.Time) wireHead {
 	w := wireHead{
 		Share: h.Share, Replica: h.Replica, Epoch: h.Epoch, GUID: h.GUID, Created: h.Created, Age: -1, Dirty: h.Dirty, Resynced: h.Resynced,
-		Properties: h.properties, RollCall: h.rollCall, StoppedBy: h.stoppedBy,
+		Properties: h.properties, RollCall: h.rollCall, StoppedBy: h.stoppedBy, Apart: h.Apart, Final: h.Frozen,
 	}
 	switch {
 	case h.Frozen:

@@ -32,6 +32,8 @@ type Seen struct {
 	Properties uint64
 	// RollCall changes when the source wants to know which snapshots its receivers have.
 	RollCall uint64
+	// Apart is Head.Apart, and Final is Head.Frozen.
+	Apart, Final bool
 }
 
 // FeedConfig configures a Feed. Client and Logger are required.
@@ -221,7 +223,7 @@ func (f *Feed) dispatch(host string, a headsAnswer, begun, now time.Time) {
 }
 
 // take records an answer whose ages are relative to the time at. It returns the replicas that have a
-// new snapshot, changed properties, a roll call, or a newly served resync.
+// new snapshot or instant, changed properties, a roll call, or a newly served resync.
 func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 	listed := make(map[string]bool, len(a.Heads))
 	for _, w := range a.Heads {
@@ -250,7 +252,11 @@ func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 
 // update records one head and reports whether its followers must be notified.
 func (h *hostFeed) update(w wireHead, at time.Time) bool {
-	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced, Properties: w.Properties, RollCall: w.RollCall}, h.heads[w.Replica]
+	old := h.heads[w.Replica]
+	s := &Seen{
+		Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced, Properties: w.Properties, RollCall: w.RollCall,
+		Apart: w.Apart, Final: w.Final,
+	}
 	if w.Age >= 0 {
 		s.AsOf = at.Add(-time.Duration(w.Age))
 	}
@@ -260,6 +266,9 @@ func (h *hostFeed) update(w wireHead, at time.Time) bool {
 	}
 	if s.AsOf.Before(old.AsOf) {
 		s.AsOf = old.AsOf // AsOf never moves backwards for the same snapshot
+	}
+	if old.Apart != s.Apart || old.Final != s.Final {
+		return true
 	}
 	return !maps.Equal(old.Resynced, s.Resynced) || old.Properties != s.Properties || old.RollCall != s.RollCall
 }

@@ -198,6 +198,11 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 		s.notePoll(peer, time.Time{})
 		return
 	}
+	if r.Header.Get(headerApart) == "" {
+		for i := range a.Heads {
+			a.Heads[i].Apart, a.Heads[i].Final = false, false
+		}
+	}
 	a.Held = int64(time.Since(begun))
 	w.Header().Set("Content-Type", "application/json")
 	if _, err := w.Write(encode(a)); err != nil {

@@ -36,6 +36,8 @@ const (
 	headerUnfit = "Tarn-Unfit"
 	// headerUntil carries Request.Until.
 	headerUntil = "Tarn-Until"
+	// headerApart says that a poll's sender knows wireHead.Apart and Final, which 0.9 would refuse.
+	headerApart = "Tarn-Apart"
 	// headerBlocks carries Grant.Blocks beside a step.
 	headerBlocks = "Tarn-Blocks"
 	// headerLastWrite carries a LastWrite in a response that reports forked histories.
@@ -43,7 +45,7 @@ const (
 )
 
 // pollHeaders must be set in a poll, or a source of 0.9 leaves out the ticket and the optional fields of wireHead.
-var pollHeaders = []string{"Tarn-Resync", "Tarn-Properties", "Tarn-Roll-Call", "Tarn-Stop", "Tarn-Ticket"}
+var pollHeaders = []string{"Tarn-Resync", "Tarn-Properties", "Tarn-Roll-Call", "Tarn-Stop", "Tarn-Ticket", headerApart}
 
 // Kinds of a Step.
 const (
@@ -186,6 +188,9 @@ type wireHead struct {
 	RollCall uint64 `json:"roll_call,omitempty"`
 	// StoppedBy is the session of Board.Stop.
 	StoppedBy string `json:"stopped_by,omitempty"`
+	// Apart is Head.Apart, and Final is Head.Frozen. Only a poll with headerApart gets them.
+	Apart bool `json:"apart,omitempty"`
+	Final bool `json:"final,omitempty"`
 }
 
 func decodeHeadsAnswer(r io.Reader) (headsAnswer, error) {

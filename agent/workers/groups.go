@@ -31,7 +31,8 @@ func (w *Set) AwaitParents(member *tarnv1.Assignment) time.Duration {
 // GroupSize counts the shares of a group that follow their owner on a pool.
 func (w *Set) GroupSize(pool, groupID string) (n int) {
 	for _, as := range w.Assignments() {
-		if as.GetGroupId() == groupID && as.GetPool() == pool && as.GetRole() == tarnv1.Role_ROLE_SECONDARY {
+		isCopy := as.GetRole() == tarnv1.Role_ROLE_SECONDARY || as.GetSeal()
+		if isCopy && as.GetGroupId() == groupID && as.GetPool() == pool {
 			n++
 		}
 	}

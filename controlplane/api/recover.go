@@ -177,7 +177,7 @@ func (r *recovering) describeNew(ctx context.Context, item *recovery.Item, s *ta
 		restorable := slices.Contains(assignment.LabelledSpecs, key) && value != "writable" && !item.IsBackup()
 		return !restorable || kind.GetExtraSpecs()[key] == value
 	})
-	if label.GetTree() == nil || !extraspec.OneInstant(own) {
+	if label.GetTree() == nil {
 		delete(own, extraspec.OneInstantKey)
 	}
 	if item.SendsRaw(item.Root()) || !extraspec.PoolEncryption(own) {

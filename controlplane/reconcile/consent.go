@@ -118,6 +118,9 @@ func Repetition(replicaID, opID string, consent *tarnv1.Consent, attest bool) st
 	for _, guid := range consent.GetLostGuids() {
 		text += fmt.Sprint(" --lose-snapshot ", guid)
 	}
+	if consent.GetNewest() {
+		text += " --newest"
+	}
 	if attest {
 		text += " --attest-host-is-down"
 	}

@@ -162,6 +162,6 @@ func (r *round) copyFlaws(s *shareFacts, rep *tarnv1.Replica) flaws {
 		}
 	}
 	return all | flawNoData.when(report.GetHeadGuid() == 0) |
-		flawNoInstant.when(raftfsm.OneInstant(s.Share) && !raftfsm.IsOffsite(rep) && !report.GetAtInstant()) |
+		flawNoInstant.when(r.view.OneInstant(s.Share) && !raftfsm.IsOffsite(rep) && !report.GetAtInstant()) |
 		flawNotReady.when(!report.GetReady() && !Damaged(report) || report.GetObservedEpoch() != s.fencing.GetEpoch())
 }

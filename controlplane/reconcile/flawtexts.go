@@ -29,7 +29,7 @@ var flawTexts = map[flaws]flawText{
 		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
 	flawNoKey: {"the share is encrypted, and its key is not on the replica's host, or does not fit", "ask the operator to copy it there",
 		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
-	flawNoInstant:              {why: "its members have no round in common yet, which tarn:one_instant asks for"},
+	flawNoInstant:              {why: "its members are not of one instant yet"},
 	flawUnbound:                {why: "the host of the active replica has not confirmed that it would stop for this copy"},
 	flawLacksMember:            {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA},
 	flawLacksReachableSnapshot: {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING},
@@ -82,7 +82,7 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 	case flaw == flawUnreachable:
 		text.why, text.remedy = "clients would not reach it: "+r.view.ReplicaUnreachable(s.Share, rep), "correct that"
 	case flaw == flawNoInstant && r.hasOtherShape(s, rep):
-		text.why = "it does not have " + strings.Join(r.offInstant(s, rep), ", ") + " as at its newest round, which tarn:one_instant asks for"
+		text.why = "it does not have " + strings.Join(r.offInstant(s, rep), ", ") + " as at its last instant"
 	case flaw == flawLacksMember:
 		member := r.uncopied(s, rep)
 		text.why, text.remedy = fmt.Sprintf("member %q has no copy there", member.GetName()), "promote the group where that member has one"

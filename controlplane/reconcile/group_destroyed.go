@@ -47,7 +47,7 @@ func (r *round) blocksPromotion(s *shareFacts, target *tarnv1.Replica) bool {
 		return false
 	}
 	provable := r.leaseEnds(s) && r.leaseProves(s.replica(s.owner()).GetHostId())
-	return r.obstacles(s, target)&flawNoData != 0 || !provable || raftfsm.OneInstant(s.Share)
+	return r.obstacles(s, target)&flawNoData != 0 || !provable || r.view.OneInstant(s.Share)
 }
 
 // cancelForDestroyed ends such a promotion, so that the member can leave. A host that has not reported since the request

@@ -29,36 +29,52 @@ func (r *round) nameOn(m *tarnv1.Share, root *tarnv1.Replica) string {
 	return asof.NameBelow(raftfsm.TreeRoot(root), r.view.Beside(m, root).GetDataset(), m.GetMemberName())
 }
 
-// shapeOn returns the digest of the members and names with which a copy would take over.
-func (r *round) shapeOn(group *shareFacts, root *tarnv1.Replica) uint32 {
+// isFilling reports whether the copy of a member beside root is new or is sent anew. Instants go on without it.
+func (r *round) isFilling(m *tarnv1.Share, root *tarnv1.Replica) bool {
+	rep := r.view.Beside(m, root)
+	return !raftfsm.HasData(rep) || r.facts(m).report(rep.GetId()).GetFilling()
+}
+
+// hasShape reports whether a digest is that of the members and names with which a copy would take over. The youngest of
+// the members that are filling may have joined after the round of the digest.
+func (r *round) hasShape(group *shareFacts, root *tarnv1.Replica, digest uint32) bool {
 	shape := asof.Shape{group.GetId(): ""}
+	var filling []*tarnv1.Share
 	for _, m := range r.view.MembersOf(group.Share) {
-		if raftfsm.HasData(r.view.Beside(m, root)) {
-			shape[m.GetId()] = r.nameOn(m, root)
+		if shape[m.GetId()] = r.nameOn(m, root); r.isFilling(m, root) {
+			filling = append(filling, m)
 		}
 	}
-	return shape.Digest()
+	slices.SortStableFunc(filling, func(a, b *tarnv1.Share) int { return b.GetCreatedAt().AsTime().Compare(a.GetCreatedAt().AsTime()) })
+	for _, m := range filling {
+		if digest == 0 || shape.Digest() == digest {
+			break
+		}
+		delete(shape, m.GetId())
+	}
+	return shape.Digest() == digest
 }
 
 // canKeepInstant reports whether root is a copy that would take a group over at one instant.
-func canKeepInstant(group *shareFacts, root *tarnv1.Replica) bool {
-	return group.GetTree() != nil && raftfsm.OneInstant(group.Share) && root != nil && root.GetId() != group.owner() && !raftfsm.IsOffsite(root)
+func (r *round) canKeepInstant(group *shareFacts, root *tarnv1.Replica) bool {
+	isCopy := root != nil && root.GetId() != group.owner() && !raftfsm.IsOffsite(root)
+	return isCopy && group.GetTree() != nil && r.view.OneInstant(group.Share)
 }
 
 // hasOtherShape reports whether a copy is known to have other members or names than its instant.
 func (r *round) hasOtherShape(group *shareFacts, root *tarnv1.Replica) bool {
 	shape := group.report(root.GetId()).GetInstantShape()
-	return canKeepInstant(group, root) && shape != 0 && shape != r.shapeOn(group, root)
+	return r.canKeepInstant(group, root) && shape != 0 && !r.hasShape(group, root, shape)
 }
 
 // keepsShape reports whether a copy has the members and names of its instant, or has yet to say which that is.
 func (r *round) keepsShape(group *shareFacts, root *tarnv1.Replica) bool {
-	if !canKeepInstant(group, root) || !raftfsm.HasData(root) {
+	if !r.canKeepInstant(group, root) || !raftfsm.HasData(root) {
 		return false
 	}
 	report := group.report(root.GetId())
 	unknown := report == nil || !report.GetAtInstant() && report.GetNewestShape() != 0
-	return unknown || report.GetInstantShape() == r.shapeOn(group, root)
+	return unknown || r.hasShape(group, root, report.GetInstantShape())
 }
 
 // holdsNames reports whether a copy follows no rename yet. It does when a forced promotion may get the newest data.
@@ -77,7 +93,7 @@ func (r *round) ownerHeardAfter(s *shareFacts, t time.Time) bool {
 // holdsDepartures reports whether the destroyed members of a group stay, because its copies need them for their instants.
 // That ends when one copy has a round without them, since they would hold its instant back.
 func (r *round) holdsDepartures(group *shareFacts, departed []string) (holds bool) {
-	if !raftfsm.OneInstant(group.Share) || len(departed) == 0 {
+	if !r.view.OneInstant(group.Share) || len(departed) == 0 {
 		return false
 	}
 	owner, staying := group.replica(group.owner()), asof.Shape{group.GetId(): ""}
@@ -93,7 +109,7 @@ func (r *round) holdsDepartures(group *shareFacts, departed []string) (holds boo
 		late = late || !r.isDestroyedWithin(r.facts(m), departurePatience)
 	}
 	for _, root := range group.replicas {
-		if canKeepInstant(group, root) && r.hasRoundOf(group, root, staying) {
+		if r.canKeepInstant(group, root) && group.report(root.GetId()).GetNewestShape() == staying.Digest() {
 			return false
 		}
 		holds = holds || r.keepsShape(group, root) && (!late || r.treeReceives(group, root))
@@ -116,25 +132,17 @@ func (r *round) isDestroyedWithin(m *shareFacts, d time.Duration) bool {
 	return missing.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && r.within(missing.GetSince(), d)
 }
 
-// hasRoundOf reports whether those members of a shape that have data beside root have all received a round of that shape.
-func (r *round) hasRoundOf(group *shareFacts, root *tarnv1.Replica, shape asof.Shape) bool {
-	digest := shape.Digest()
-	for m, rep := range r.takers(group, root) {
-		if _, stays := shape[m.GetId()]; stays && m.report(rep.GetId()).GetNewestShape() != digest {
-			return false
-		}
-	}
-	return group.report(root.GetId()).GetNewestShape() == digest
-}
-
 // offInstant returns LossReport.members_off_instant for a copy. The shapes decide, and times only find the names, except
 // for the stored rounds of 0.8, which have no shape.
 func (r *round) offInstant(group *shareFacts, root *tarnv1.Replica) (names []string) {
-	if !canKeepInstant(group, root) {
+	if !r.canKeepInstant(group, root) {
 		return nil
 	}
 	report, owner := group.report(root.GetId()), group.replica(group.owner())
-	differs, taken := report.GetInstantShape() != r.shapeOn(group, root), report.GetHeadCreatedAt().GetSeconds()
+	if !report.GetAtInstant() {
+		return nil // the plan then says how far the members are apart
+	}
+	differs, taken := !r.hasShape(group, root, report.GetInstantShape()), report.GetHeadCreatedAt().GetSeconds()
 	for _, m := range r.view.MembersOf(group.Share) {
 		rep, stays := r.view.Beside(m, root), m.GetStays()
 		renamed := len(stays) > 1 && stays[len(stays)-1].GetFromSeconds() >= taken || r.nameOn(m, root) != r.nameOn(m, owner)
@@ -158,7 +166,7 @@ func (r *round) offInstant(group *shareFacts, root *tarnv1.Replica) (names []str
 // revertTime returns how long the members of a share may take to go back to their instant. A parent goes first.
 func (r *round) revertTime(share *tarnv1.Share) time.Duration {
 	members := r.view.MembersOf(share)
-	if !raftfsm.OneInstant(share) || len(members) == 0 {
+	if !r.view.OneInstant(share) || len(members) == 0 {
 		return 0
 	}
 	levels := 0
@@ -171,9 +179,35 @@ func (r *round) revertTime(share *tarnv1.Share) time.Duration {
 // unrenamed returns a member whose copy beside root still has the name of its instant, or nil.
 func (r *round) unrenamed(group *shareFacts, root *tarnv1.Replica) *tarnv1.Share {
 	for _, m := range r.view.MembersOf(group.Share) {
-		if canKeepInstant(group, root) && r.nameOn(m, root) != m.GetMemberName() {
+		if r.canKeepInstant(group, root) && r.nameOn(m, root) != m.GetMemberName() {
 			return m
 		}
 	}
 	return nil
+}
+
+// leavesOut reports whether an automatic failover to root goes on although the copy of the member m is not complete.
+// Another copy of m that is complete ends that.
+func (r *round) leavesOut(group *shareFacts, m *tarnv1.Share, root *tarnv1.Replica) bool {
+	hasInstant := r.canKeepInstant(group, root) && group.report(root.GetId()).GetAtInstant()
+	if !hasInstant || !r.isFilling(m, root) {
+		return false
+	}
+	return raftfsm.HasData(r.view.Beside(m, root)) || r.view.PresentCopy(m) == nil
+}
+
+// stillFilling are the flaws that a copy has until it has caught up for the first time.
+const stillFilling = flawLacksMember | flawNoInstant | flawNotReady | flawUnavailable | flawLacksSnapshot
+
+// flawsOfRest is flawsOf for an automatic failover, which does not wait for the members that it leaves out.
+func (r *round) flawsOfRest(s *shareFacts, rep *tarnv1.Replica) flaws {
+	all := r.ownFlaws(s, rep) | flawNoInstant.when(r.hasOtherShape(s, rep))
+	for _, m := range r.view.MembersOf(s.Share) {
+		own := flawLacksMember
+		if beside := r.view.Beside(m, rep); raftfsm.HasData(beside) {
+			own = r.ownFlaws(r.facts(m), beside)
+		}
+		all |= own &^ stillFilling.when(r.leavesOut(s, m, rep))
+	}
+	return all
 }

@@ -46,7 +46,7 @@ var (
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
 			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound,
-		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawUnproven | maintenance,
+		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawUnproven | flawNoInstant | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
 	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}

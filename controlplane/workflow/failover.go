@@ -98,6 +98,9 @@ func planFailover(lost *tarnv1.PreviewFailoverResponse, req *tarnv1.FailOverHost
 		if s.GetObstacle() != "" {
 			continue
 		}
+		if req.GetNewest() && s.GetLoss() != nil {
+			s.Loss.OneInstant = false
+		}
 		consent := &tarnv1.FailoverConsent{
 			ShareId: s.GetShareId(), ReplicaId: s.GetReplicaId(), OpId: cmp.Or(s.GetOpId(), uuid.NewString()), HeadGuid: s.GetLoss().GetKeptGuid(),
 		}
@@ -148,9 +151,12 @@ func promote(ctx context.Context, api *client.Client, c *tarnv1.FailoverConsent,
 	if r.GetShareId() != c.GetShareId() {
 		return refused(cause.Conflict, "replica %s belongs to another share", r.GetId()).err
 	}
+	consent := &tarnv1.Consent{Reason: req.GetReason(), HeadGuid: c.GetHeadGuid(), LostGuids: c.GetLostGuids()}
+	if req.GetNewest() { // the plan names the snapshot of the instant
+		consent.Newest, consent.HeadGuid = true, 0
+	}
 	_, err = api.Replicas.PromoteReplica(ctx, &tarnv1.PromoteReplicaRequest{
-		Id: r.GetId(), OpId: c.GetOpId(), Force: true, AttestHostIsDown: req.GetAttestHostIsDown(),
-		Consent: &tarnv1.Consent{Reason: req.GetReason(), HeadGuid: c.GetHeadGuid(), LostGuids: c.GetLostGuids()},
+		Id: r.GetId(), OpId: c.GetOpId(), Force: true, AttestHostIsDown: req.GetAttestHostIsDown(), Consent: consent,
 	})
 	return err
 }

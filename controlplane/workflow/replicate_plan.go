@@ -15,6 +15,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
+	"tarn/internal/release"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -113,7 +114,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	plan.NoQuota = strings.EqualFold(t.GetExtraSpecs()[extraspec.QuotaKey], "none")
 	plan.Keep, r.specs = r.policy(t.GetExtraSpecs()), r.ownSpecs(t.GetExtraSpecs())
-	plan.OneInstant = r.req.GetOneInstant() || extraspec.OneInstant(t.GetExtraSpecs())
+	plan.OneInstant = r.failsOverToInstant(t.GetExtraSpecs())
 	plan.SnapshotsOneByOne = plan.GetOneInstant() && SnapshotsOneByOne(r.from)
 	if plan.GetKeep() != counted { // the other type has another policy
 		ask.Share.ExtraSpecs[extraspec.KeepKey] = plan.GetKeep()
@@ -135,6 +136,14 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	}
 	r.planSpace(plan)
 	return plan, r.planAccess(plan, t.GetExtraSpecs()) // last, so that no export is ended for a request that fails anyway
+}
+
+// failsOverToInstant reports whether the new share, whose type has these specs, is a group that fails over to one instant.
+func (r *replication) failsOverToInstant(specs map[string]string) bool {
+	if r.req.GetOneInstant() || extraspec.OneInstant(specs) {
+		return true
+	}
+	return r.tree != nil && extraspec.AllowsInstants(specs) && min(release.Of(r.from), release.Of(r.to)) >= release.IdleInstants
 }
 
 // noteOffers chooses the pool of the offers from which an off-site copy continues.

@@ -93,7 +93,7 @@ func MembersApart(loss *tarnv1.LossReport) string {
 	case len(loss.GetMembersOffInstant()) > 0:
 		return " (" + OffInstant(loss) + ")"
 	case loss.GetOneInstant():
-		return " (members of one instant)"
+		return " (members of one instant; later states are kept aside)"
 	case apart == nil:
 		return ""
 	case apart.AsDuration() < time.Second:
@@ -102,7 +102,7 @@ func MembersApart(loss *tarnv1.LossReport) string {
 	return " (members about " + Duration(loss.GetMembersApart()) + " apart)"
 }
 
-// OffInstant names the members for which a group with tarn:one_instant is not of one instant. It returns "" if there are none.
+// OffInstant names the members for which a group is not of one instant. It returns "" if there are none.
 func OffInstant(loss *tarnv1.LossReport) string {
 	if len(loss.GetMembersOffInstant()) == 0 {
 		return ""

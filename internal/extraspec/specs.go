@@ -340,8 +340,13 @@ func RepairAfter(specs map[string]string) time.Duration {
 // Encrypted reports whether tarn:encryption is on.
 func Encrypted(specs map[string]string) bool { return Truth(specs[EncryptionKey]) }
 
-// OneInstant reports whether the specs ask that a group fails over to one instant.
+// OneInstant reports whether the specs expressly ask that a group fails over to one instant.
 func OneInstant(specs map[string]string) bool { return Truth(specs[OneInstantKey]) }
+
+// AllowsInstants reports whether a group with these specs fails over to one instant if its hosts can do that.
+func AllowsInstants(specs map[string]string) bool {
+	return OneInstant(specs) || specs[OneInstantKey] == "" && !IsBackup(specs)
+}
 
 // IsBackup reports whether tarn:backup is on.
 func IsBackup(specs map[string]string) bool { return specs[BackupKey] != "" && Truth(specs[BackupKey]) }

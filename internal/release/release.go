@@ -38,3 +38,6 @@ func Refusal(name string) string {
 
 // Comparing is the first release whose agents compare a copy with its source.
 const Comparing Number = 10
+
+// IdleInstants is the first release whose copies find an instant in which idle members have no snapshot.
+const IdleInstants Number = 10

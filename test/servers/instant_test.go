@@ -25,7 +25,7 @@ func (s *site) databaseWithItsLogApart() {
 	s.together(s2.runs(install), s1.runs(install+`; zfs create -p tank/srv/db; zfs create tank/srv/wal; cd /tank/srv
 		cp -a /var/lib/postgresql/17/main db; mv db/main/pg_wal wal; ln -s /tank/srv/wal/pg_wal db/main`))
 	s.pair(twoServers)
-	s.says(s.sh(s1, "tarn replicate -r tank/srv --to s2 --one-instant --keep 30d:1d"), "all members go on from one instant")
+	s.sh(s1, "tarn replicate -r tank/srv --to s2 --keep 30d:1d")
 	s.bindDatabase()
 	s.sql(s1, "create extension amcheck")
 	s.sh(s1, asPostgres+"pgbench -qi -I dtGp")

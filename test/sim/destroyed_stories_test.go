@@ -71,6 +71,7 @@ func TestForcedPromotionDoesNotWaitForADestroyedMember(t *testing.T) {
 		steps string
 	}{
 		"its lease ends": {withWitness, `
+			0s no-instant a
 			0s share b s1 readable manual
 			0s zfs-destroy a/m/n
 			5s force a s2
@@ -81,7 +82,6 @@ func TestForcedPromotionDoesNotWaitForADestroyedMember(t *testing.T) {
 			10s expect-server a s1
 			20s expect-members a m`},
 		"it would hold the instant back": {withWitness, `
-			0s one-instant a
 			25s zfs-destroy a/m/n
 			5s force a s2
 			30s expect-members a m
@@ -117,7 +117,6 @@ func TestDestroyedMemberDoesNotStayForALongRPO(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 				0s tree a s1 s2 manual
-				0s one-instant a
 				0s calm
 				0s idle-with-rpo a 20m
 				20s wait
@@ -131,7 +130,6 @@ func TestDestroyedMemberDoesNotStayForALongRPO(t *testing.T) {
 func TestDestroyedMemberThatStaysIsNoFailure(t *testing.T) {
 	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 		0s tree a s1 s2 manual
-		0s one-instant a
 		0s calm
 		25s slow-member a/m 90s
 		10s zfs-destroy a/m/n
@@ -143,7 +141,6 @@ func TestDestroyedMemberThatStaysIsNoFailure(t *testing.T) {
 func TestFormerOwnerFollowsTheInstantAfterADestroyAndARename(t *testing.T) {
 	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 		0s tree a s1 s2 manual
-		0s one-instant a
 		0s calm
 		25s slow-member a 1m
 		5s zfs-destroy a/m/n

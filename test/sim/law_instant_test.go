@@ -7,7 +7,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// firstRoundTime is how long a copy has to be in sync with tarn:one_instant before the law holds for it.
+// firstRoundTime is how long the copy of a tree has to be in sync before the law holds for it.
 const firstRoundTime = 20 * time.Second
 
 // instants checks that no member of a group keeps a write that is later than one which another member has lost, and
@@ -34,7 +34,7 @@ func newInstants() instants {
 
 func (o *oracle) notePromisedCopies() {
 	for s := range o.log.Shares() {
-		if s.GetExtraSpecs()["tarn:one_instant"] != "true" {
+		if s.GetGroupId() == "" || s.GetExtraSpecs()["tarn:one_instant"] == "false" {
 			continue
 		}
 		for _, r := range o.log.ReplicasOfShare(s.GetId()) {

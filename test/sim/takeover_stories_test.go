@@ -61,7 +61,6 @@ func TestDiscardedLogHasCompletedAForcedPromotion(t *testing.T) {
 	replay(t, 9000386, cluster{Shape: twoServers, Hosts: 2, LongLeases: true, ShortCertificates: true, FirstCopy: 20 * time.Second}, `
 		0s tree a s2 s1 auto
 		0s allow a 172.16.97.0/24
-		0s one-instant a
 		0s calm
 		30.49s pause-writes a
 		2.34s snapshot a u545720

@@ -101,7 +101,6 @@ func TestTreeFailsOverToOneInstant(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 				0s tree a s1 s2 manual
-				0s one-instant a
 				0s calm
 				25s calm
 				`+steps+`
@@ -111,6 +110,26 @@ func TestTreeFailsOverToOneInstant(t *testing.T) {
 			`)
 		})
 	}
+}
+
+func TestSlowMemberKeepsNoOtherOffTheCopy(t *testing.T) {
+	replay(t, 1, cluster{Shape: oneServer, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		25s slow-member a/m 3m
+		2m expect-new-writes a/m/n s2
+	`)
+}
+
+func TestNewMemberEndsNoAutomaticFailover(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2, FirstCopy: 90 * time.Second}, `
+		0s tree a s1 s2 auto
+		5m calm
+		0s zfs-create a/p
+		70s off s1
+		90s expect-server a s2
+		0s boot s1
+	`)
 }
 
 func TestTreeOfAnOwnerThatWaitsIsMountedByAGuest(t *testing.T) {
@@ -172,7 +191,6 @@ func TestTreeChangesAfterTheInstantOfItsCopy(t *testing.T) {
 		t.Run(change, func(t *testing.T) {
 			replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 				0s tree a s1 s2 manual
-				0s one-instant a
 				0s calm
 				25s slow-member a/m 5m
 				10s `+change+`
@@ -212,7 +230,6 @@ func TestPowerFailsWhileAMemberIsReverted(t *testing.T) {
 func TestForcedPromotionJustAfterTheOwnerHasDied(t *testing.T) {
 	replay(t, 2, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s tree a s1 s2 manual
-		0s one-instant a
 		0s calm
 		0s tear s2
 		7s zfs-rename a/m a/n
@@ -266,7 +283,6 @@ func TestTreeLosesItsMountsWhileItsExportWaitsForAMember(t *testing.T) {
 	replay(t, 11002580, cluster{Shape: withWitness, Hosts: 2, FirstCopy: 5 * time.Second, Latency: 2 * time.Millisecond}, `
 		0s tree a s2 s1 manual
 		0s allow a 172.16.97.0/24
-		0s one-instant a
 		0s calm
 		400ms delete-copy a s1
 		80ms revert a 0s
@@ -279,7 +295,6 @@ func TestTreeLosesItsMountsWhileItsExportWaitsForAMember(t *testing.T) {
 func TestLossOfAMemberThatIsPutAsideWithItsParent(t *testing.T) {
 	replay(t, 18002204, cluster{Shape: withWitness, Hosts: 2, LongLeases: true, ShortCertificates: true, FirstCopy: 5 * time.Second}, `
 		0s tree a s2 s1 manual
-		0s one-instant a
 		2.95s fill s1 12
 		300ms snapshot a kept
 		86s pause-writes a

@@ -26,14 +26,24 @@ var treeEvents = []event{
 	{"zfs-destroy", 4, chooser.datasetBelowRoot, (*world).zfsDestroy},
 	{"tree-with-closed-member", 0, nil, (*world).createTreeWithClosedMember},
 	{"zfs-exclude", 0, nil, (*world).zfsExclude},
-	{"one-instant", 0, nil, (*world).askForOneInstant},
+	{"no-instant", 0, nil, (*world).giveInstantsUp},
+	{"expect-new-writes", 0, nil, (*world).expectNewWrites},
 	{"tree-again", 0, nil, (*world).replicateTreeAgain},
 	{"backup", 0, nil, (*world).createBackup},
 	{"slow-member", 0, chooser.datasetAndDelay, (*world).slowMember},
 }
 
-func (w *world) askForOneInstant(args []string) error {
-	return w.setSpecs(args[0], map[string]string{"tarn:one_instant": "true"})
+func (w *world) giveInstantsUp(args []string) error {
+	return w.setSpecs(args[0], map[string]string{"tarn:one_instant": "false"})
+}
+
+// expectNewWrites takes a dataset and a host, which must have a snapshot of it from the last seconds.
+func (w *world) expectNewWrites(args []string) error {
+	_, versions, _ := w.machine(args[1]).host.pool.Load().Peek(poolName + "/" + args[0])
+	if age := time.Since(zfs.History(versions).Newest().Creation); age > longestLag {
+		w.t.Errorf("the newest snapshot of %s on %s is %s old", args[0], args[1], age)
+	}
+	return nil
 }
 
 // slowMember takes a dataset, and the time for which no increment of it arrives.

@@ -30,6 +30,7 @@ type failoverFlags struct {
 	Yes              bool           `help:"Do not ask for confirmation. Without a terminal, nothing is taken over unless --yes and --reason are given."`
 	Reason           string         `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
 	MaxLoss          *time.Duration `help:"Skip shares whose best replica lagged by more than this when the host stopped responding." placeholder:"DURATION"`
+	Newest           bool           `help:"Each member of a tree goes on from its own newest state, and not from the last instant of all. A database may then not start."`
 	AttestHostIsDown bool           `help:"Attest that you have made sure that each lost host is off. This is recorded in the audit log."`
 	DryRun           bool           `help:"Print the plan for each share, and change nothing."`
 	Timeout          time.Duration  `help:"How long to wait until the shares are served again." default:"10m"`
@@ -90,7 +91,7 @@ func (c *failoverFlags) failOver(ctx context.Context, a *app, at lostPlace) erro
 
 // plan asks for the plan. The hosts of a zone fall silent one by one, so it waits until each has either reported or is silent.
 func (c *failoverFlags) plan(ctx context.Context, a *app, at lostPlace) (*failoverPlan, error) {
-	req, began := &tarnv1.FailOverHostRequest{Id: at.name, DryRun: true}, time.Now()
+	req, began := &tarnv1.FailOverHostRequest{Id: at.name, DryRun: true, Newest: c.Newest}, time.Now()
 	if c.MaxLoss != nil {
 		req.MaxLoss = durationpb.New(*c.MaxLoss)
 	}
@@ -115,6 +116,9 @@ func (c *failoverFlags) again(p *failoverPlan) string {
 	text := "tarn " + p.noun + " failover " + shellWord(p.name)
 	if c.MaxLoss != nil {
 		text += " --max-loss " + c.MaxLoss.String()
+	}
+	if c.Newest {
+		text += " --newest"
 	}
 	return text
 }
@@ -241,7 +245,7 @@ func (c *failoverFlags) takeOver(ctx context.Context, a *app, p *failoverPlan) e
 	a.SetPending("the shares that were begun are taken over all the same", "`"+c.again(p)+"` goes on with what is left")
 	for consents := range slices.Chunk(p.going, consentsPerCall) {
 		answer, err := p.call(ctx, &tarnv1.FailOverHostRequest{
-			Id: cmp.Or(p.lost.GetHostId(), p.lost.GetZone()), Consents: consents, Reason: c.Reason, AttestHostIsDown: c.AttestHostIsDown,
+			Id: cmp.Or(p.lost.GetHostId(), p.lost.GetZone()), Consents: consents, Reason: c.Reason, AttestHostIsDown: c.AttestHostIsDown, Newest: c.Newest,
 		})
 		if err != nil {
 			return err

@@ -139,7 +139,7 @@ func (c *promoteCmd) forcedSteps(old string, silent *tarnv1.OwnerSilent, s *tarn
 	} else {
 		steps = append(steps, "the writes that "+old+" cannot send any more are lost")
 		if s.GetTree() != nil {
-			steps = append(steps, membersText(s))
+			steps = append(steps, membersText(s, c.Newest))
 		}
 	}
 	if silent == nil && (c.MaxLoss != nil || c.FromSnapshot != "" || len(c.LoseSnapshot) > 0) {
@@ -185,9 +185,9 @@ func (a *app) leftBehind(ctx context.Context, old string, s switchover) []string
 }
 
 // membersText says from which states the members of a tree go on if its owner cannot send.
-func membersText(s *tarnv1.Share) string {
-	if extraspec.OneInstant(s.GetExtraSpecs()) {
-		return "its members then go on from one instant, if their copies have one in common"
+func membersText(s *tarnv1.Share, newest bool) string {
+	if extraspec.AllowsInstants(s.GetExtraSpecs()) && !newest {
+		return "its members then go on from their last instant, if they have one, and later states are kept aside"
 	}
 	return "each member then goes on from its own newest state"
 }

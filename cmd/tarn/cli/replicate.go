@@ -24,7 +24,7 @@ type replicateCmd struct {
 	Dataset    string   `arg:"" help:"Full name of the dataset, such as pool/dataset."`
 	Recursive  bool     `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree. Volumes need --backup."`
 	Exclude    []string `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
-	OneInstant bool     `help:"With -r: after a forced failover all members go on from one instant, as a database on several datasets needs."`
+	OneInstant bool     `help:"With -r: fail over to one instant even if the share type says otherwise. That is the default."`
 	Backup     bool     `help:"Make a backup: any dataset fits, also a pool's root or a volume, and stays as it is. A backup is never promoted."`
 	WithKeys   bool     `help:"With --backup, as root: confirm that an off-site host may get tarn's own keys unencrypted."`
 	To         string   `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`

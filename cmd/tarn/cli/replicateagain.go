@@ -117,7 +117,7 @@ func (c *replicateCmd) printChanges(w io.Writer, req *tarnv1.ReplicateDatasetReq
 		fmt.Fprintf(w, "  its copy keeps %s\n", policyText(req.GetKeepCopy()))
 	}
 	if c.OneInstant {
-		printInstantPlan(w, &tarnv1.ReplicatePlan{OneInstant: true})
+		fmt.Fprintln(w, "  after a forced failover all members go on from one instant")
 	}
 }
 

@@ -68,15 +68,12 @@ func (c *replicateCmd) printPlan(ctx context.Context, a *app, req *tarnv1.Replic
 	}
 }
 
-// printInstantPlan says from which states the members go on after a forced failover.
+// printInstantPlan warns if the members would not be of one instant after a forced failover.
 func printInstantPlan(w io.Writer, plan *tarnv1.ReplicatePlan) {
 	if !plan.GetOneInstant() {
 		fmt.Fprintln(w, "  after a forced failover each member has its own newest state; a database needs --one-instant")
-		return
-	}
-	fmt.Fprintln(w, "  after a forced failover all members go on from one instant, so the slowest one decides the loss")
-	if plan.GetSnapshotsOneByOne() {
-		fmt.Fprintln(w, "  this ZFS snapshots them one by one, so they are only nearly of one instant")
+	} else if plan.GetSnapshotsOneByOne() {
+		fmt.Fprintln(w, "  this ZFS snapshots the members one by one, so after a forced failover they are only nearly of one instant")
 	}
 }
 

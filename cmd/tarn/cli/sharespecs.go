@@ -97,7 +97,7 @@ type specFlags struct {
 	RateLimit       string   `help:"Limit of each replication stream in bytes per second, such as 10M; 0 means no limit (tarn:rate_limit)." placeholder:"RATE"`
 	Keep            string   `help:"Retention policy for replication snapshots, such as 24h:1h,30d:1d; none keeps only the newest, and group returns a member to its group's (tarn:keep). Its days end at midnight UTC." placeholder:"POLICY"`
 	AutoFailover    string   `help:"Fail over automatically if the lost writes span at most this time; off disables it (tarn:auto_failover)." placeholder:"DURATION"`
-	OneInstant      *bool    `negatable:"" help:"After a forced failover all members of the group go on from one instant (tarn:one_instant)."`
+	OneInstant      *bool    `negatable:"" help:"After a forced failover all members of the group go on from one instant, which is the default (tarn:one_instant)."`
 	ReplicationType string   `help:"Replication type: readable, dr, or none for a share without replicas." placeholder:"TYPE"`
 	MinSize         string   `help:"Smallest size to which the share may be shrunk; none removes the limit." placeholder:"SIZE"`
 	MaxSize         string   `help:"Largest size to which the share may be extended; none removes the limit." placeholder:"SIZE"`

@@ -22,6 +22,7 @@ type takeoverCmd struct {
 	Off            []string      `help:"Attest that you have made sure that this server is off; the same as --NAME-is-off. Repeatable; audited." placeholder:"NAME"`
 	IgnoreOpenPort bool          `help:"Go on although that server accepts connections, as when another machine has its address now."`
 	Reason         string        `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
+	Newest         bool          `help:"Each member of a tree goes on from its own newest state, and not from the last instant of all. A database may then not start."`
 	DryRun         bool          `help:"Print the plan, and change nothing."`
 	Timeout        time.Duration `help:"How long to wait for each step." default:"5m"`
 }
@@ -136,6 +137,7 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 		Yes:              !a.WillAsk(c.Yes),
 		Reason:           cmp.Or(c.Reason, h.GetName()+" is off"),
 		AttestHostIsDown: true,
+		Newest:           c.Newest,
 		DryRun:           c.DryRun,
 		Timeout:          c.Timeout,
 	}}

@@ -830,8 +830,10 @@ type Assignment struct {
 	// The owner in a planned promotion may name its newest snapshot as the final one if nothing was written since. The
 	// leader then waits for the target's checked_op_id.
 	ReusesHead bool `protobuf:"varint,485,opt,name=reuses_head,json=reusesHead,proto3" json:"reuses_head,omitempty"`
-	// The group has tarn:one_instant. Its owner snapshots all members at once, and its copies report the newest common round.
+	// The group fails over to one instant, so a copy reports its snapshot of the newest instant that all members have.
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
+	// A copy is on a host of 0.9, which finds an instant only if each member has a snapshot in it.
+	WholeRounds bool `protobuf:"varint,840,opt,name=whole_rounds,json=wholeRounds,proto3" json:"whole_rounds,omitempty"`
 	// The share has tarn:pool_encryption: its replicas inherit the keys of their pools, unless they have their own.
 	PoolKey bool `protobuf:"varint,541,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	// For a copy: Replica.verify_ordered_at, and the period of tarn:verify, which is unset for off.
@@ -1312,6 +1314,13 @@ func (x *Assignment) GetReusesHead() bool {
 func (x *Assignment) GetOneInstant() bool {
 	if x != nil {
 		return x.OneInstant
+	}
+	return false
+}
+
+func (x *Assignment) GetWholeRounds() bool {
+	if x != nil {
+		return x.WholeRounds
 	}
 	return false
 }
@@ -4308,11 +4317,14 @@ type ReplicaReport struct {
 	Pledge       *PledgeReport `protobuf:"bytes,490,opt,name=pledge,proto3" json:"pledge,omitempty"`
 	// The planned promotion for which this target has the final snapshot, no changes of its own, and the share's properties.
 	CheckedOpId string `protobuf:"bytes,491,opt,name=checked_op_id,json=checkedOpId,proto3" json:"checked_op_id,omitempty"`
-	// With Assignment.one_instant: the head and the lag are those of the newest round that the members on this pool share.
+	// With Assignment.one_instant: the head and the lag are those of the newest instant that the members on this pool have.
 	AtInstant bool `protobuf:"varint,540,opt,name=at_instant,json=atInstant,proto3" json:"at_instant,omitempty"`
+	// The member is new or is sent anew, and has yet to catch up. The instants of the others go on without it.
+	Filling bool `protobuf:"varint,840,opt,name=filling,proto3" json:"filling,omitempty"`
 	// Another program has destroyed the copy's newest state since its last measured lag, so that lag no longer holds.
 	LostHead bool `protobuf:"varint,780,opt,name=lost_head,json=lostHead,proto3" json:"lost_head,omitempty"`
-	// Digests of the members and names that the owner's tree had in that round, and in this replica's newest; 0 if unknown.
+	// Digests of the members and names that the owner's tree had at that instant, and in the newest round that has arrived
+	// for all members that the owner still has; 0 if unknown. Only the root of a tree reports them.
 	InstantShape uint32            `protobuf:"varint,630,opt,name=instant_shape,json=instantShape,proto3" json:"instant_shape,omitempty"`
 	NewestShape  uint32            `protobuf:"varint,631,opt,name=newest_shape,json=newestShape,proto3" json:"newest_shape,omitempty"`
 	Encryption   ReplicaEncryption `protobuf:"varint,541,opt,name=encryption,proto3,enum=tarn.v1.ReplicaEncryption" json:"encryption,omitempty"`
@@ -4700,6 +4712,13 @@ func (x *ReplicaReport) GetCheckedOpId() string {
 func (x *ReplicaReport) GetAtInstant() bool {
 	if x != nil {
 		return x.AtInstant
+	}
+	return false
+}
+
+func (x *ReplicaReport) GetFilling() bool {
+	if x != nil {
+		return x.Filling
 	}
 	return false
 }
@@ -6838,7 +6857,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x89\x15\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xad\x15\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6916,7 +6935,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vreuses_head\x18\xe5\x03 \x01(\bR\n" +
 	"reusesHead\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
-	"oneInstant\x12\x1a\n" +
+	"oneInstant\x12\"\n" +
+	"\fwhole_rounds\x18\xc8\x06 \x01(\bR\vwholeRounds\x12\x1a\n" +
 	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\x12G\n" +
 	"\x11verify_ordered_at\x18\xaa\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x0fverifyOrderedAt\x12?\n" +
 	"\rverify_period\x18\xab\x06 \x01(\v2\x19.google.protobuf.DurationR\fverifyPeriod\x121\n" +
@@ -7170,7 +7190,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\x93\x14\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xae\x14\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -7229,7 +7249,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06pledge\x18\xea\x03 \x01(\v2\x15.tarn.v1.PledgeReportR\x06pledge\x12#\n" +
 	"\rchecked_op_id\x18\xeb\x03 \x01(\tR\vcheckedOpId\x12\x1e\n" +
 	"\n" +
-	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12\x1c\n" +
+	"at_instant\x18\x9c\x04 \x01(\bR\tatInstant\x12\x19\n" +
+	"\afilling\x18\xc8\x06 \x01(\bR\afilling\x12\x1c\n" +
 	"\tlost_head\x18\x8c\x06 \x01(\bR\blostHead\x12$\n" +
 	"\rinstant_shape\x18\xf6\x04 \x01(\rR\finstantShape\x12\"\n" +
 	"\fnewest_shape\x18\xf7\x04 \x01(\rR\vnewestShape\x12;\n" +

@@ -669,8 +669,10 @@ type FailOverHostRequest struct {
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	// "I have made sure that the host is off". Required if the plan's missing_proof is an attestation.
 	AttestHostIsDown bool `protobuf:"varint,6,opt,name=attest_host_is_down,json=attestHostIsDown,proto3" json:"attest_host_is_down,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// See Consent.newest.
+	Newest        bool `protobuf:"varint,840,opt,name=newest,proto3" json:"newest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FailOverHostRequest) Reset() {
@@ -741,6 +743,13 @@ func (x *FailOverHostRequest) GetReason() string {
 func (x *FailOverHostRequest) GetAttestHostIsDown() bool {
 	if x != nil {
 		return x.AttestHostIsDown
+	}
+	return false
+}
+
+func (x *FailOverHostRequest) GetNewest() bool {
+	if x != nil {
+		return x.Newest
 	}
 	return false
 }
@@ -4545,14 +4554,15 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vwaiting_for\x18\v \x01(\tR\n" +
 	"waitingFor\x125\n" +
 	"\vwait_reason\x18\x8f\x02 \x01(\x0e2\x13.tarn.v1.WaitReasonR\n" +
-	"waitReason\"\xf1\x01\n" +
+	"waitReason\"\x8a\x02\n" +
 	"\x13FailOverHostRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x124\n" +
 	"\bmax_loss\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxLoss\x124\n" +
 	"\bconsents\x18\x04 \x03(\v2\x18.tarn.v1.FailoverConsentR\bconsents\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12-\n" +
-	"\x13attest_host_is_down\x18\x06 \x01(\bR\x10attestHostIsDown\"\x9c\x01\n" +
+	"\x13attest_host_is_down\x18\x06 \x01(\bR\x10attestHostIsDown\x12\x17\n" +
+	"\x06newest\x18\xc8\x06 \x01(\bR\x06newest\"\x9c\x01\n" +
 	"\x0fFailoverConsent\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +

@@ -1624,7 +1624,7 @@ type ReplicateDatasetRequest struct {
 	PruneEarlier bool `protobuf:"varint,350,opt,name=prune_earlier,json=pruneEarlier,proto3" json:"prune_earlier,omitempty"`
 	// Make a backup: a share that never moves, and whose datasets stay as they are.
 	Backup bool `protobuf:"varint,430,opt,name=backup,proto3" json:"backup,omitempty"`
-	// With recursive: the group gets tarn:one_instant.
+	// With recursive: the group gets tarn:one_instant=true. That is the default once no host of it runs 0.9.
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	// Further NFS clients, and the mapping of their users. allow is added to the entry without a dataset.
 	Access        []*ClientAccess `protobuf:"bytes,600,rep,name=access,proto3" json:"access,omitempty"`
@@ -1902,7 +1902,7 @@ type ReplicatePlan struct {
 	Preview *ManagePreview `protobuf:"bytes,3,opt,name=preview,proto3" json:"preview,omitempty"`
 	// The share's type sets no quota.
 	NoQuota bool `protobuf:"varint,400,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
-	// The group has tarn:one_instant.
+	// The group fails over to one instant.
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	// The source snapshots the members one after the other, as zfs-fuse does.
 	SnapshotsOneByOne bool `protobuf:"varint,541,opt,name=snapshots_one_by_one,json=snapshotsOneByOne,proto3" json:"snapshots_one_by_one,omitempty"`

@@ -4696,7 +4696,9 @@ type Consent struct {
 	HeadGuid uint64 `protobuf:"fixed64,3,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	// GUIDs of user snapshots that may be lost although they also existed on a replica other than the
 	// old active one.
-	LostGuids     []uint64 `protobuf:"fixed64,4,rep,packed,name=lost_guids,json=lostGuids,proto3" json:"lost_guids,omitempty"`
+	LostGuids []uint64 `protobuf:"fixed64,4,rep,packed,name=lost_guids,json=lostGuids,proto3" json:"lost_guids,omitempty"`
+	// Each member of a group goes on from its own newest state, and not from their last instant.
+	Newest        bool `protobuf:"varint,840,opt,name=newest,proto3" json:"newest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4759,6 +4761,13 @@ func (x *Consent) GetLostGuids() []uint64 {
 	return nil
 }
 
+func (x *Consent) GetNewest() bool {
+	if x != nil {
+		return x.Newest
+	}
+	return false
+}
+
 // LossReport describes the data that a forced failover lost. Its field bound says whether the report
 // is complete.
 type LossReport struct {
@@ -4782,8 +4791,8 @@ type LossReport struct {
 	// Only in the plan of a group: whether all members go on from one instant, or else how far apart their states are.
 	OneInstant   bool                 `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	MembersApart *durationpb.Duration `protobuf:"bytes,541,opt,name=members_apart,json=membersApart,proto3" json:"members_apart,omitempty"`
-	// For a group with tarn:one_instant: up to 20 members, also former ones, that the copy does not have as they were at
-	// its instant. They have joined, left or been renamed, or share no round with the others.
+	// For a group that fails over to one instant: up to 20 members, also former ones, that the copy does not have as they were at
+	// its instant. They have joined, left or been renamed, or are being sent anew.
 	MembersOffInstant []string `protobuf:"bytes,630,rep,name=members_off_instant,json=membersOffInstant,proto3" json:"members_off_instant,omitempty"`
 	// The former owner had stopped cleanly at the kept snapshot, and nobody has heard of it since. Writes are lost only
 	// if it has served again unheard. From command version 14 on.
@@ -13492,13 +13501,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tbase_guid\x18\x03 \x01(\x06R\bbaseGuid\x12*\n" +
 	"\x02at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1a\n" +
 	"\breverted\x18\x05 \x01(\bR\breverted\x12>\n" +
-	"\rbase_taken_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vbaseTakenAt\"\x93\x01\n" +
+	"\rbase_taken_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vbaseTakenAt\"\xac\x01\n" +
 	"\aConsent\x124\n" +
 	"\bmax_loss\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\amaxLoss\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
 	"\thead_guid\x18\x03 \x01(\x06R\bheadGuid\x12\x1d\n" +
 	"\n" +
-	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\"\xfd\x04\n" +
+	"lost_guids\x18\x04 \x03(\x06R\tlostGuids\x12\x17\n" +
+	"\x06newest\x18\xc8\x06 \x01(\bR\x06newest\"\xfd\x04\n" +
 	"\n" +
 	"LossReport\x12\x1d\n" +
 	"\n" +
