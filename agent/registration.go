@@ -42,8 +42,9 @@ type registration struct {
 	server   hostparts.Exporter
 	network  map[string]string // network capabilities last registered
 	mirrors  *mirrors
-	mirrored string // the value of writableFeature that was last registered
-	gossiped string // the gossip address that was last registered
+	mirrored string          // the value of writableFeature that was last registered
+	durable  map[string]bool // the result of mirrors.durablePools that was last registered
+	gossiped string          // the gossip address that was last registered
 }
 
 // registeredLease is the part of the lease that a registration needs.
@@ -66,7 +67,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	}
 	r.network, r.gossiped = r.networkFeatures(ctx), host.GetGossipAddress()
 	maps.Copy(host.Capabilities, r.network)
-	r.mirrored = r.mirrors.feature(ctx)
+	r.mirrored, r.durable = r.mirrors.feature(ctx), r.mirrors.durablePools(ctx, nil)
 	host.Capabilities[writableFeature] = r.mirrored
 	host.Capabilities[config.AdminCapability] = r.cfg.Admin.Listen
 	if address := r.cfg.NFSAddress(); address != "" {
@@ -82,6 +83,11 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	for _, p := range r.cfg.Pools {
 		pool := describePool(p, pools.Find(status, p.Name))
 		pool.Capabilities = r.pools.keyOf(p.Name).addTo(pool.GetCapabilities())
+		if durable, onZFS := r.durable[p.Name]; onZFS {
+			configured := pool.GetCapabilities()
+			pool.Capabilities = map[string]string{extraspec.LogsAttributesCapability: strconv.FormatBool(durable)}
+			maps.Copy(pool.Capabilities, configured)
+		}
 		if r.mirrored == "true" && p.ReplicationDomain != "" {
 			pool.ReplicationTypes = append(pool.ReplicationTypes, tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE)
 		}
@@ -196,7 +202,9 @@ func (r *registration) Run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 			now := exportFeatures(r.cfg.Export.Server)
-			if maps.Equal(now, known) && maps.Equal(r.networkFeatures(ctx), r.network) && r.mirrors.feature(ctx) == r.mirrored && r.ring.IsAt(r.gossiped) {
+			sameNetwork := maps.Equal(r.networkFeatures(ctx), r.network) && r.ring.IsAt(r.gossiped)
+			sameMirrors := r.mirrors.feature(ctx) == r.mirrored && maps.Equal(r.mirrors.durablePools(ctx, r.durable), r.durable)
+			if maps.Equal(now, known) && sameNetwork && sameMirrors {
 				continue
 			}
 			known = now

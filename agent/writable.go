@@ -60,6 +60,24 @@ func (m *mirrors) feature(ctx context.Context) string {
 	return "true"
 }
 
+// durablePools says of each pool on ZFS whether a power cut leaves the engine's records intact. A pool that cannot be asked does
+// not count as durable. One that is known to be durable is not asked again.
+func (m *mirrors) durablePools(ctx context.Context, known map[string]bool) map[string]bool {
+	host, onZFS := m.storage.Storage.(*zfs.Host)
+	if m.engine == nil || !onZFS {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, serverEvery)
+	defer cancel()
+	durable := map[string]bool{}
+	for _, p := range m.cfg.Pools {
+		if durable[p.Name] = known[p.Name]; !durable[p.Name] {
+			durable[p.Name], _ = host.LogsAttributes(ctx, p.Name) // false with an error
+		}
+	}
+	return durable
+}
+
 // newReplica returns the driver of a writable share's replica, whose dataset's worker has the
 // configuration dataset.
 func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, end leaseEnd, clients *connections) (*mirror.Replica, error) {

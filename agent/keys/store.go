@@ -2,6 +2,7 @@ package keys
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,6 +22,8 @@ var (
 	ErrMissing = errors.New("key file is missing")
 	// ErrUnusable means that the key file exists, but is not a key or is accessible to other users.
 	ErrUnusable = errors.New("key file cannot be used")
+	// ErrNotMade means that the key may be a person's own.
+	ErrNotMade = errors.New("tarn is not known to have made the key")
 )
 
 // Store is a directory of key files. It is safe for concurrent use, by several
@@ -86,11 +89,25 @@ func (s *Store) Make(share string) error {
 	key := make([]byte, Size)
 	_, _ = rand.Read(key) // never fails
 	defer clear(key)
+	return s.Receive(share, key)
+}
+
+// Receive stores a key that tarn has made, and returns once it is durable. An existing key is kept.
+func (s *Store) Receive(share string, key []byte) error {
+	if err := s.Check(share); !errors.Is(err, ErrMissing) {
+		return err
+	}
+	if len(key) != Size {
+		return fmt.Errorf("a key of %d bytes: %w", len(key), ErrUnusable)
+	}
 	tmp, err := writeSynced(s.dir, key)
 	if err != nil {
 		return fmt.Errorf("write key: %w", err)
 	}
 	defer os.Remove(tmp) //nolint:errcheck // the key stays under its final name
+	if err := s.record(share, key); err != nil {
+		return fmt.Errorf("record that tarn has made the key: %w", err)
+	}
 	// Link instead of rename, so that a key that a concurrent caller has just created is not
 	// overwritten.
 	if err := os.Link(tmp, s.Path(share)); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -100,6 +117,31 @@ func (s *Store) Make(share string) error {
 		return fmt.Errorf("make key durable: %w", err)
 	}
 	return s.Check(share)
+}
+
+// recordOf returns the name of the empty file that says that tarn has made a key. A key that a person puts in its place has another.
+func (s *Store) recordOf(share string, key []byte) string {
+	return filepath.Join(s.dir, fmt.Sprintf(".%s.%.16x.made", share, sha256.Sum256(key)))
+}
+
+func (s *Store) record(share string, key []byte) error {
+	return os.WriteFile(s.recordOf(share, key), nil, 0o600)
+}
+
+// Give returns the key of a share for another host. With onlyMade, it returns ErrNotMade unless tarn is known to have made it.
+func (s *Store) Give(share string, onlyMade bool) ([]byte, error) {
+	if err := s.Check(share); err != nil {
+		return nil, err
+	}
+	key, err := os.ReadFile(s.Path(share))
+	if err != nil || !onlyMade {
+		return key, err
+	}
+	if _, err := os.Stat(s.recordOf(share, key)); err != nil {
+		clear(key)
+		return nil, ErrNotMade
+	}
+	return key, nil
 }
 
 // checkID rejects share ids that would name a hidden file or a file outside of the directory.

@@ -48,7 +48,7 @@ func TestMakeIsOnce(t *testing.T) {
 	if err := s.Make(share); err != nil || !bytes.Equal(first, read(t, s.Path(share))) {
 		t.Errorf("made twice: %v", err)
 	}
-	if entries, err := os.ReadDir(filepath.Dir(s.Path(share))); err != nil || len(entries) != 1 {
+	if entries, err := os.ReadDir(filepath.Dir(s.Path(share))); err != nil || len(entries) != 2 { // the key, and the record that tarn has made it
 		t.Errorf("left behind: %v, %v", entries, err)
 	}
 }
@@ -111,5 +111,18 @@ func TestDirectoryIsPrivate(t *testing.T) {
 	}
 	if _, err := keys.Open(dir); !errors.Is(err, keys.ErrUnusable) || !strings.Contains(err.Error(), "chmod 700") {
 		t.Errorf("a directory that others can read: %v", err)
+	}
+}
+
+func TestPersonsKeyIsNeitherReplacedNorGiven(t *testing.T) {
+	s, own := open(t), bytes.Repeat([]byte{7}, keys.Size)
+	if err := s.Receive(share, own[1:]); !errors.Is(err, keys.ErrUnusable) {
+		t.Errorf("a short key: %v", err)
+	}
+	if err := errors.Join(os.WriteFile(s.Path(share), own, 0o600), s.Make(share), s.Receive(share, make([]byte, keys.Size))); err != nil {
+		t.Fatal(err)
+	}
+	if key, err := s.Give(share, true); key != nil || !errors.Is(err, keys.ErrNotMade) || !bytes.Equal(read(t, s.Path(share)), own) {
+		t.Errorf("gave %d bytes, %v", len(key), err)
 	}
 }

@@ -23,6 +23,8 @@ type Source interface {
 	Pull(ctx context.Context, req stream.Request) (*stream.Pull, error)
 	// Properties asks for the ZFS properties of the share.
 	Properties(ctx context.Context, req stream.Request) (stream.Properties, error)
+	// Key asks for the encryption key of the share.
+	Key(ctx context.Context, req stream.Request) ([]byte, error)
 	// Digests asks for the source's part of a comparison.
 	Digests(ctx context.Context, req stream.Request, urgent bool) (*stream.Digests, error)
 }

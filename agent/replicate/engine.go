@@ -119,4 +119,8 @@ type Keys interface {
 	CheckText(share string) error
 	// Make creates a share's key file unless it exists. When Make returns nil, the file is durable.
 	Make(share string) error
+	// Give returns a share's key for the host of a copy. With onlyMade, it fails unless tarn has made that.
+	Give(share string, onlyMade bool) ([]byte, error)
+	// Receive is Make with a key that another host has given.
+	Receive(share string, key []byte) error
 }

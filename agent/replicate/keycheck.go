@@ -28,6 +28,7 @@ const (
 type keyWatch struct {
 	file     keyFile
 	seen     time.Time // when the key's status was last read
+	fetchAt  time.Time // before then, the source is not asked for the key again
 	renewals uint64    // changes with each snapshot that is requested to replicate a changed key
 	// belowEncrypted is the result of lookAbove, once lookedAbove is set.
 	lookedAbove, belowEncrypted bool

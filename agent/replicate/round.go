@@ -75,6 +75,7 @@ func (w *Worker) round(ctx context.Context) {
 			w.report()
 			return
 		}
+		w.fetchKey(ctx)
 		w.lookForKey()
 		w.tryKeyFile(ctx)
 		w.watchKey()

@@ -81,6 +81,8 @@ type Grant struct {
 	LastOnly bool
 	// Properties reads the share's ZFS properties. Optional.
 	Properties func(ctx context.Context) (Properties, error)
+	// Key reads the share's encryption key. It is nil unless the peer is to have that.
+	Key func() ([]byte, error)
 	// InPlace is the id of the source replica if users may rename Dataset, and otherwise "".
 	InPlace string
 	// Verify fails if Dataset is no longer the replica's, because a user has given its name to another.
@@ -126,7 +128,7 @@ const DefaultStall = 10 * time.Minute
 const defaultStreams = 64
 
 // Server answers other agents. It is an http.Handler for /v1/heads, /v1/pull, /v1/digests,
-// /v1/properties and /v1/instance, safe for concurrent use.
+// /v1/properties, /v1/key and /v1/instance, safe for concurrent use.
 type Server struct {
 	cfg     Config
 	mux     *http.ServeMux
@@ -163,6 +165,7 @@ func NewServer(cfg Config) (*Server, error) {
 	s.mux.HandleFunc("POST "+pathPull, s.pull)
 	s.mux.HandleFunc("POST "+pathDigests, s.digests)
 	s.mux.HandleFunc("POST "+pathProperties, s.properties)
+	s.mux.HandleFunc("POST "+pathKey, s.key)
 	s.mux.HandleFunc("GET "+pathInstance, s.tellInstance)
 	return s, nil
 }

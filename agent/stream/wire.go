@@ -29,6 +29,7 @@ const (
 	pathHeads      = "/v1/heads"
 	pathPull       = "/v1/pull"
 	pathProperties = "/v1/properties"
+	pathKey        = "/v1/key"
 	headerStep     = "Tarn-Step"
 	headerResult   = "Tarn-Result"
 	headerPlain    = "Tarn-Plain"

@@ -59,6 +59,7 @@ func (s *replicas) RecoverShares(ctx context.Context, req *tarnv1.RecoverSharesR
 	})
 	for i := 0; err == nil && i < len(items); i++ {
 		r.examine(ctx, items[i])
+		r.checkEncryption(items[i])
 		if out.Shares = append(out.Shares, items[i].RecoveredShare); !req.GetDryRun() && items[i].GetObstacle() == "" {
 			err = r.begin(ctx, items[i])
 		}
@@ -210,6 +211,14 @@ func (r *recovering) examine(ctx context.Context, item *recovery.Item) {
 	}
 	if answer.GetManage().GetUnencryptedBelow() != "" && !item.SendsRaw(item.Root()) {
 		item.LosesEncryption = true
+	}
+}
+
+// checkEncryption records an obstacle if a share would come back unencrypted, and nobody has accepted that.
+func (r *recovering) checkEncryption(item *recovery.Item) {
+	if item.GetLosesEncryption() && !r.req.GetUnencrypted() && item.GetObstacle() == "" {
+		item.Obstacle = "it would be stored UNENCRYPTED, although its copy or its new parent is encrypted; " +
+			"name a pool that is encrypted at its top with --to HOST#POOL, or accept it with --unencrypted"
 	}
 }
 

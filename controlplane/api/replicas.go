@@ -29,6 +29,9 @@ type replicas struct{ *core }
 func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest) (*tarnv1.Replica, error) {
 	req.Id = idOr(cmp.Or(req.GetId(), s.orphanFor(req)))
 	s.aimAtOffer(ctx, req)
+	if err := s.checkEncryptedAbove(ctx, req); err != nil {
+		return nil, err
+	}
 	made, err := s.createReplica(ctx, req, false)
 	if _, unplaced := errors.AsType[*schedule.Failure](err); unplaced && s.continuesOffer(ctx, req) {
 		made, err = s.createReplica(ctx, req, true)
@@ -46,7 +49,7 @@ func (s *replicas) CheckReplica(ctx context.Context, req *tarnv1.CreateReplicaRe
 	s.aimAtOffer(ctx, req)
 	err = s.checkReplica(v, who, req)
 	if _, unplaced := errors.AsType[*schedule.Failure](err); err == nil || unplaced && s.continuesOffer(ctx, req) {
-		err = s.checkOffsiteBackup(ctx, v, req)
+		err = cmp.Or(s.checkOffsiteBackup(ctx, v, req), s.checkEncryptedAbove(ctx, req))
 	}
 	return &tarnv1.Empty{}, redactPlacementError(who, err)
 }
@@ -60,6 +63,9 @@ func (c *core) checkReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.Create
 	share, _ := v.Share(req.GetShareId())
 	if refusal := cmp.Or(v.CheckMethod("CreateReplica", "share_id", share), v.CheckNewReplica(share, cmd.GetCreateReplica().GetReplica())); refusal != nil {
 		return refusal
+	}
+	if wanted, err = c.keepEncrypted(v, cmd, wanted); err != nil {
+		return err
 	}
 	chosen, err := c.placer.try(wanted)
 	if err == nil && cmd.GetCreateReplica().GetCompanion() != nil {

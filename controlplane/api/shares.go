@@ -3,12 +3,10 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
@@ -397,53 +395,4 @@ func (s *shares) ListShareExportLocations(ctx context.Context, req *tarnv1.GetRe
 		return nil, err
 	}
 	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(gate.From(ctx), v.ExpandShare(share).GetExportLocations())}, nil
-}
-
-// placeAndPropose chooses a pool for the replica in plan's command and proposes the command. If the
-// state machine refuses that pool, it retries with another, up to maxPlacings attempts.
-func (c *core) placeAndPropose(ctx context.Context, plan func(*raftfsm.View) (*raftv1.Command, *schedule.Request, error)) (proto.Message, error) {
-	made, err := c.tryPlaces(ctx, plan)
-	return made, redactPlacementError(gate.From(ctx), err)
-}
-
-func (c *core) tryPlaces(ctx context.Context, plan func(*raftfsm.View) (*raftv1.Command, *schedule.Request, error)) (proto.Message, error) {
-	var last schedule.Placement
-	var lastErr error
-	for range maxPlacings {
-		var chosen schedule.Placement
-		made, err := c.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-			cmd, wanted, err := plan(v)
-			if err != nil {
-				return nil, err
-			}
-			begun := time.Now()
-			chosen, err = c.placeEncrypted(v, wanted)
-			c.Placed(time.Since(begun))
-			if err != nil {
-				return nil, err
-			}
-			if lastErr != nil && chosen.HostID == last.HostID && chosen.Pool == last.Pool {
-				return nil, lastErr
-			}
-			if err := c.placer.placeCompanion(cmd, wanted.Beside(chosen)); err != nil {
-				return nil, err
-			}
-			return cmd, setPlacement(cmd, chosen)
-		})
-		if err == nil {
-			c.Count("placement", "placed", 1)
-			return made, nil
-		}
-		if _, ok := errors.AsType[*alreadyDone](err); ok {
-			return nil, err
-		}
-		c.placer.forget()
-		if !isPlacementConflict(err) || err == lastErr {
-			c.Count("placement", "refused", 1)
-			return nil, err
-		}
-		c.Count("placement", "conflict", 1)
-		last, lastErr = chosen, err
-	}
-	return nil, lastErr
 }

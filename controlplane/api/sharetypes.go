@@ -28,7 +28,8 @@ func (s *shareTypes) CreateShareType(ctx context.Context, req *tarnv1.CreateShar
 		Id: idOr(req.GetId()), Name: req.GetName(), Description: req.GetDescription(),
 		ExtraSpecs: req.GetExtraSpecs(), IsPublic: req.IsPublic == nil || req.GetIsPublic(),
 	}
-	return record[*tarnv1.ShareType](s.change(ctx, func(*raftfsm.View) (*raftv1.Command, error) {
+	return record[*tarnv1.ShareType](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+		defaultKeyCopying(v, kind, nil)
 		return putType(kind, 0), nil
 	}))
 }
@@ -53,6 +54,7 @@ func (s *shareTypes) edit(ctx context.Context, ref string, revision uint64, f fu
 		if err := f(next); err != nil {
 			return nil, err
 		}
+		defaultKeyCopying(v, next, stored)
 		return putType(next, revision), nil
 	}))
 }

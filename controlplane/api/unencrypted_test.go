@@ -1,10 +1,13 @@
 package api_test
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -33,6 +36,15 @@ func TestPreviewOfEncryptionAsksTheScheduler(t *testing.T) {
 		if err != nil || got.GetUnencrypted() != want || len(s.FSM.View().ReplicasOfShare(share.GetId())) != 1 {
 			t.Errorf("a copy in the zone %q: %v, %v", zone, got, err)
 		}
+	}
+	plain := &tarnv1.CreateReplicaRequest{ShareId: share.GetId(), AvailabilityZone: "az3"}
+	_, checked := member.Replicas.CheckReplica(t.Context(), plain)
+	if _, err := member.Replicas.CreateReplica(t.Context(), plain); !isUnencrypted(err) || !isUnencrypted(checked) {
+		t.Errorf("a copy on a plain pool: %v; its dry run: %v", err, checked)
+	}
+	plain.Metadata = acceptance()
+	if _, err := member.Replicas.CreateReplica(t.Context(), plain); err != nil {
+		t.Errorf("an accepted copy on a plain pool: %v", err)
 	}
 }
 
@@ -64,7 +76,19 @@ func TestPreviewOfAClonesEncryption(t *testing.T) {
 			t.Errorf("a clone on the host %q: %v, %v", host, got, err)
 		}
 	}
+	plain := &tarnv1.CreateShareRequest{SizeGib: 2, SnapshotId: snap.GetId(), OnlyHost: "plain"}
+	if _, err := op.Shares.CreateShare(t.Context(), plain); !isUnencrypted(err) {
+		t.Errorf("a clone on a plain pool: %v", err)
+	}
+	plain.Metadata = acceptance()
+	if _, err := op.Shares.CreateShare(t.Context(), plain); err != nil {
+		t.Errorf("an accepted clone on a plain pool: %v", err)
+	}
 }
+
+func isUnencrypted(err error) bool { return err != nil && strings.Contains(err.Error(), "UNENCRYPTED") }
+
+func acceptance() map[string]string { return map[string]string{"unencrypted": "accepted"} }
 
 func TestSilentUnencryptedCopyStaysAProblem(t *testing.T) {
 	t.Parallel()
@@ -87,5 +111,31 @@ func TestUnsafeZFSIsAProblemWhereItSends(t *testing.T) {
 		if s.hasProblem(tarnv1.ProblemKind_PROBLEM_KIND_ZFS_UNSAFE, "sends 1 dataset decrypted") != (of == owner) {
 			t.Errorf("with the owner's pool: %t, the problems are %v", of == owner, s.problems())
 		}
+	}
+}
+
+func TestPlainCopyBelowAnEncryptedDatasetIsRefused(t *testing.T) {
+	t.Parallel()
+	s, host := newServer(t), uuid.NewString()
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	agent, record := s.agentOf(host), apitest.HostRecord(host, "two", "az2")
+	record.Capabilities[extraspec.EncryptionKey] = "true"
+	if _, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: record}); err != nil {
+		t.Fatal(err)
+	}
+	locked := record.GetPools()[0].GetName() + "/locked"
+	s.reporting(host, agent, func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer {
+		found := &tarnv1.ManageFinding{UnencryptedBelow: locked, Obstacle: "it does not exist"}
+		return &tarnv1.InquiryAnswer{Answer: &tarnv1.InquiryAnswer_Manage{Manage: found}}
+	})
+	req := &tarnv1.CreateReplicaRequest{ShareId: share.GetId(), OnlyHost: "two", FromDataset: locked + "/docs"}
+	if _, err := op.Replicas.CreateReplica(t.Context(), req); !isUnencrypted(err) || !strings.Contains(err.Error(), locked) {
+		t.Errorf("without consent: %v", err)
+	}
+	req.Metadata = acceptance()
+	if _, err := op.Replicas.CreateReplica(t.Context(), req); err != nil {
+		t.Errorf("with consent: %v", err)
 	}
 }

@@ -119,6 +119,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	}
 	f.fillProof(a, r)
 	f.fillSettings(a, r)
+	a.KeyCopying = f.keyCopying(r)
 	if raftfsm.IsSource(f.share, r) {
 		a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
 	} else if raftfsm.IsBackup(f.share) {
@@ -336,6 +337,7 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 			if owner && p.GetShareId() == r.GetShareId() {
 				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), extraspec.Keep(f.share, p), p.GetHeadGuid()
 				peer.Inherits, peer.NfsAddress = f.inherits(p), f.nfsAddress(p)
+				peer.GetsKey = f.keyCopying(p) != tarnv1.KeyCopying_KEY_COPYING_UNSPECIFIED
 				if peer.MayRest, peer.Offsite = raftfsm.MayBeAway(p), raftfsm.IsOffsite(p); p.GetNoHistory() {
 					peer.HistorySince = p.GetCreatedAt()
 				}
@@ -344,6 +346,14 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 		}
 	}
 	return peers
+}
+
+// keyCopying returns which key the host of a replica gives and gets. An off-site host gets none.
+func (f *facts) keyCopying(r *tarnv1.Replica) tarnv1.KeyCopying {
+	if h, _ := f.host(r.GetHostId()); h.GetOffsite() {
+		return tarnv1.KeyCopying_KEY_COPYING_UNSPECIFIED
+	}
+	return extraspec.KeyCopying(f.share.GetExtraSpecs())
 }
 
 func (f *facts) source(replicaID string) *tarnv1.Source {

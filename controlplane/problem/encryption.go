@@ -3,7 +3,6 @@ package problem
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"tarn/controlplane/reconcile"
 	"tarn/internal/display"
@@ -11,9 +10,6 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
-
-// With this metadata on a replica, a person has acknowledged that it is not encrypted.
-const acceptedKey, acceptedValue = "unencrypted", "accepted"
 
 // checkEncryption adds a problem for a copy that is less encrypted than its source or its place. The copy of a group's
 // share speaks for the members beside it.
@@ -24,10 +20,11 @@ func (t *tally) checkEncryption(s *tarnv1.Share, r *tarnv1.Replica) {
 	}
 	group, _ := t.View.Share(s.GetGroupId())
 	top, _ := t.View.Replica(t.View.Promotable(r))
-	if strings.EqualFold(top.GetMetadata()[acceptedKey], acceptedValue) || raftfsm.IsMember(s) && top != r && t.whyEncrypted(group, top) != "" {
+	accepted := extraspec.AcceptsUnencrypted(top.GetMetadata(), s.GetMetadata(), group.GetMetadata())
+	if accepted || raftfsm.IsMember(s) && top != r && t.whyEncrypted(group, top) != "" {
 		return
 	}
-	command := "tarn replica set " + top.GetId() + " --property " + acceptedKey + "=" + acceptedValue
+	command := "tarn replica set " + top.GetId() + " --property " + extraspec.UnencryptedKey + "=" + extraspec.UnencryptedValue
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED, about: aboutReplica(s, r), command: command}
 	t.addProblem(f, "%s is not encrypted, although %s. Replace it by a copy on a pool that is encrypted at its top, or accept it: `%s`.",
 		t.replicaText(s, r), why, command)
@@ -78,6 +75,35 @@ func (t *tally) inheritsKey(s *tarnv1.Share, r *tarnv1.Replica) bool {
 	}
 	h, _ := t.View.Host(r.GetHostId())
 	return extraspec.ReliesOnPool(s, h, r.GetPool())
+}
+
+// With this metadata on a share or on its group, a person says that its key is saved outside of its hosts.
+const savedKey, savedValue = "key", "saved"
+
+// checkKey adds a problem for an encrypted share whose key file is on one host only.
+func (t *tally) checkKey(s *tarnv1.Share, replicas []*tarnv1.Replica) {
+	group, _ := t.View.Share(s.GetGroupId())
+	saved := s.GetMetadata()[savedKey] == savedValue || group.GetMetadata()[savedKey] == savedValue
+	if saved || !extraspec.Encrypted(s.GetExtraSpecs()) || raftfsm.IsBackup(s) {
+		return
+	}
+	holders := map[string]bool{}
+	for _, r := range replicas {
+		report := t.lastReport(r)
+		if report == nil && !raftfsm.MayBeAway(r) { // its silence is a problem of its own
+			return
+		}
+		if report.GetKeyState() == tarnv1.KeyState_KEY_STATE_AVAILABLE && !report.GetKeyFileMissing() && !raftfsm.IsGoing(r) {
+			holders[r.GetHostId()] = true
+		}
+	}
+	if len(holders) != 1 {
+		return
+	}
+	command := "tarn share set " + cmp.Or(group.GetId(), s.GetId()) + " --property " + savedKey + "=" + savedValue
+	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_KEY_UNSAVED, about: aboutShare(s), command: command},
+		"the key of %s is on one host only: if its system disk dies, no copy can be read. Save the key elsewhere, and then run `%s`.",
+		t.shareText(s), command)
 }
 
 // checkDecryptingSends adds a problem for an encrypted pool whose version of ZFS can damage the shares that it sends.

@@ -143,6 +143,7 @@ func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 		t.checkServing(s, serving)
 		t.checkCopies(s, replicas)
 		t.checkStandby(s, serving)
+		t.checkKey(s, replicas)
 		t.noteLoneShare(s, replicas)
 		for _, r := range replicas {
 			t.checkReplica(s, r, serving)

@@ -84,6 +84,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_NFS_SERVER, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_NFS_PORT_CLOSED, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_COPY_UNENCRYPTED, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_KEY_UNSAVED, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ZFS_UNSAFE, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_FOREIGN_EXPORT, warning, AnyAlert, "Foreign export"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_UNDECIDED, warning, AnyAlert, "TarnProblem"},

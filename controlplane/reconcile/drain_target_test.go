@@ -60,17 +60,17 @@ func (w *world) encrypt(name string) {
 	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: h}}})
 }
 
-func TestDrainToANamedPlainPoolWarns(t *testing.T) {
+func TestDrainToANamedPlainPoolIsBlocked(t *testing.T) {
 	w := copiedWorld(t)
 	for _, c := range []struct {
 		encrypted string
-		warns     bool
+		blocked   bool
 	}{{"b", true}, {"c", false}} {
 		w.encrypt(c.encrypted)
 		w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c"}))
 		h, _ := w.fsm.View().Host("b")
 		moves := PreviewDrain(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h, nil).Moves
-		if len(moves) != 1 || moves[0].GetLosesEncryption() != c.warns {
+		if len(moves) != 1 || strings.Contains(moves[0].GetDetail(), "unencrypted=accepted") != c.blocked || moves[0].GetLosesEncryption() {
 			t.Errorf("once %s is encrypted, the plan is %v", c.encrypted, moves)
 		}
 	}

@@ -55,7 +55,14 @@ func (e noRoom) Error() string { return schedule.Explain(e.req, e.inv).Brief().E
 // explain returns the text of err for operators, who may know the pools.
 func explain(err error) string {
 	if none, ok := errors.AsType[noRoom](err); ok {
-		return strings.Replace(err.Error(), none.Error(), schedule.Explain(none.req, none.inv).Error(), 1)
+		why := schedule.Explain(none.req, none.inv)
+		// Of a target that a person has named, give the reason instead of a count.
+		named := slices.DeleteFunc(slices.Clone(why.Refusals), func(r *tarnv1.PoolRefusal) bool { return r.GetFilter() == schedule.FilterOnlyHost })
+		named = slices.CompactFunc(named, func(a, b *tarnv1.PoolRefusal) bool { return a.GetReason() == b.GetReason() })
+		if none.req.OnlyHost != "" && len(named) == 1 {
+			why.Refusals = named
+		}
+		return strings.Replace(err.Error(), none.Error(), why.Error(), 1)
 	}
 	return err.Error()
 }
@@ -216,11 +223,12 @@ func (l *layout) request(w wish) *schedule.Request {
 		req.Existing = append(req.Existing, e)
 	}
 	req.SkipZone = func(zone string) bool { return !l.zoneStates()[zone] || w.freeZone && inZone(others, zone) }
-	encrypted := w.onlyHost == "" && l.needsEncryptedPool(w.old)
+	accepted := w.onlyHost != "" && extraspec.AcceptsUnencrypted(share.GetMetadata(), w.old.GetMetadata())
+	encrypted := !accepted && l.needsEncryptedPool(w.old)
 	req.Avoid = func(h *tarnv1.Host, pool, zone string) string {
 		switch {
 		case encrypted && !extraspec.PoolCan(h, pool, extraspec.EncryptsCapability):
-			return "the pool is not encrypted"
+			return "the pool is not encrypted; a share with the property unencrypted=accepted goes there if you name it"
 		case l.lost(&tarnv1.Replica{HostId: h.GetId(), Pool: pool}):
 			return "the host is silent, or has lost the pool"
 		case w.avoid != nil && w.avoid(h.GetId()):

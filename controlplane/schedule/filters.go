@@ -249,6 +249,10 @@ func (s *search) setRefusal(caps *capabilitySet) string {
 		}
 		return fmt.Sprintf("the pool does not offer replication_type %s", replicationTypeName(t))
 	}
+	logs, known := caps.value(extraspec.LogsAttributesCapability)
+	if s.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE && known && !extraspec.Truth(logs) {
+		return "a power cut could lose acknowledged changes: with OpenZFS 2.2 or later, run `zpool set feature@zilsaxattr=enabled POOL` on its host"
+	}
 	for _, sp := range s.specs {
 		if sp.capability == specPoolName || sp.capability == specDomain {
 			continue

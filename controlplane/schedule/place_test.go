@@ -65,6 +65,10 @@ func TestRefusals(t *testing.T) {
 		{"unknown active", nil, Request{ReplicationType: readable, Active: &PoolRef{"gone", "p0"}}, FilterDomain, "unknown"},
 		{"one per pool", nil, Request{ReplicationType: readable, Active: &PoolRef{"a", "p0"}, Existing: []Existing{{HostID: "a", Pool: "p0", Zone: "z1"}}}, FilterOnePerPool, "already"},
 		{"writable", nil, Request{ReplicationType: writable}, FilterCapabilities, "synchronous engine"},
+		{"writable, and not durable", func(h *tarnv1.Host) {
+			h.Pools[0].ReplicationTypes = []tarnv1.ReplicationType{writable}
+			h.Pools[0].Capabilities = map[string]string{"zfs_logs_attributes": "false"}
+		}, Request{ReplicationType: writable}, FilterCapabilities, "zpool set feature@zilsaxattr=enabled"},
 		{"type not offered", func(h *tarnv1.Host) { h.Pools[0].ReplicationTypes = nil }, Request{ReplicationType: dr}, FilterCapabilities, "replication_type dr"},
 		{"capability absent", nil, Request{ExtraSpecs: map[string]string{"dedupe": "True"}}, FilterCapabilities, "does not advertise"},
 		{"share servers", nil, Request{ExtraSpecs: map[string]string{"driver_handles_share_servers": "True"}}, FilterCapabilities, "driver_handles_share_servers"},

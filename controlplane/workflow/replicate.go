@@ -72,7 +72,8 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 		if req.GetName() == "" {
 			r.req.Name = r.freeName(ctx)
 		}
-		if out.Plan, err = r.plan(ctx); err == nil && !req.GetDryRun() {
+		out.Plan, err = r.plan(ctx)
+		if err = cmp.Or(err, r.checkEncryption(out.GetPlan())); err == nil && !req.GetDryRun() {
 			out.Share, err = r.adopt(ctx, out.GetPlan())
 		}
 	case req.GetDryRun() && lacksHistory(share):
@@ -87,6 +88,15 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	}
 	r.req.FromHost, r.req.ToHost = r.from.GetName(), r.target()
 	return out, nil
+}
+
+// checkEncryption refuses, before the adoption, a copy that would lie open below an encrypted dataset.
+func (r *replication) checkEncryption(plan *tarnv1.ReplicatePlan) error {
+	if plan.GetUnencryptedBelow() == "" || r.req.GetUnencrypted() {
+		return nil
+	}
+	return refused(cause.Unsupported, "the copy would be stored UNENCRYPTED, although %s is encrypted", plan.GetUnencryptedBelow()).
+		next("choose a pool that is encrypted at its top, or another place with --into; or accept it with --unencrypted")
 }
 
 // freeName returns the default name of a new share. If that is taken, it puts the host's name before it, and then the pool's.
@@ -264,6 +274,9 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 		ShareId: id, FromDataset: r.copyDataset(), Dataset: r.req.GetInto(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(),
 	}
 	create.PruneEarlier = r.req.GetPruneEarlier()
+	if r.req.GetUnencrypted() {
+		create.Metadata = map[string]string{extraspec.UnencryptedKey: extraspec.UnencryptedValue}
+	}
 	out.Replica, err = ensureReplicaOn(ctx, r.api, create, r.to, r.pool)
 	return after("the dataset is adopted, and has no copy yet", err)
 }

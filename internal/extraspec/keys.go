@@ -26,7 +26,8 @@ const (
 	AnonGIDKey        = "tarn:anongid"
 	AnonUIDKey        = "tarn:anonuid" // also the capability of hosts that support it and AnonGIDKey
 	AutoFailoverKey   = "tarn:auto_failover"
-	BackupKey         = "tarn:backup"     // also the capability of hosts that can keep backups
+	BackupKey         = "tarn:backup" // also the capability of hosts that can keep backups
+	CopyKeyKey        = "tarn:copy_key"
 	EncryptionKey     = "tarn:encryption" // also the capability of pools that support encrypted shares
 	FsidOnLossKey     = "tarn:fsid_on_loss"
 	GroupKey          = "tarn:group"
@@ -55,3 +56,7 @@ func MemberKeys() []string { return append(AccessKeys(), KeepKey) }
 
 // ReplacesKey is the metadata key of a replica that a drain made. Its value is the id of the replica that it replaces.
 const ReplacesKey = "tarn:replaces"
+
+// LogsAttributesCapability says whether a pool keeps the records of a writable share through a power cut. Only hosts that
+// can have such shares on ZFS set it.
+const LogsAttributesCapability = "zfs_logs_attributes"

@@ -237,6 +237,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		ReplicasKey:        checkReplicas,
 		RepairAfterKey:     func(v string) error { _, err := parseRepairAfter(v); return err },
 		VerifyKey:          func(v string) error { _, err := parseVerify(v); return err },
+		CopyKeyKey:         oneOf(CopyKeyMade, copyKeyAlways, "never"),
 		OnIsolationKey:     oneOf("serve", "stop"),
 		QuotaKey:           oneOf("size", "none"),
 		FsidOnLossKey:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },

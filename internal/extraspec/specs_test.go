@@ -40,7 +40,7 @@ func TestValidateExtraSpecs(t *testing.T) {
 		{"tarn:keep", "1h", "AGE:DISTANCE"},
 		{"tarn:squash", "none", ""},
 		{"tarn:squash", "root_squash", "none, root or all"},
-		{"tarn:rop", "10s", "tarn:auto_failover, tarn:backup, tarn:encryption, tarn:fsid_on_loss, tarn:group, tarn:inherit_access, tarn:keep, tarn:lock_grace, tarn:mode, tarn:on_isolation, tarn:one_instant, tarn:owner, tarn:pool_encryption, tarn:quota, tarn:rate_limit, tarn:repair_after, tarn:replicas, tarn:rpo, tarn:squash"},
+		{"tarn:rop", "10s", "tarn:auto_failover, tarn:backup, tarn:copy_key, tarn:encryption, tarn:fsid_on_loss, tarn:group, tarn:inherit_access, tarn:keep, tarn:lock_grace, tarn:mode, tarn:on_isolation, tarn:one_instant, tarn:owner, tarn:pool_encryption, tarn:quota, tarn:rate_limit, tarn:repair_after, tarn:replicas, tarn:rpo, tarn:squash"},
 		{"tarn:repair_after", "59s", "at least 1m"}, {"tarn:repair_after", "30", "such as 30m"}, {"tarn:repair_after", "2d", ""}, {"tarn:repair_after", "Never", ""},
 		{"tarn:verify", "59m", "at least 1h"}, {"tarn:verify", "30", "such as 30d"}, {"tarn:verify", "2w", ""}, {"tarn:verify", "Off", ""},
 		{"tarn:owner", "1000", ""},

@@ -311,6 +311,7 @@ func (nobody) Pull(context.Context, stream.Request) (*stream.Pull, error) {
 func (nobody) Properties(context.Context, stream.Request) (stream.Properties, error) {
 	return stream.Properties{}, errors.New("there is no source")
 }
+func (nobody) Key(context.Context, stream.Request) ([]byte, error) { return nil, stream.ErrNothing }
 func (nobody) Digests(context.Context, stream.Request, bool) (*stream.Digests, error) {
 	return nil, errors.New("there is no source")
 }

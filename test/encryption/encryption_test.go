@@ -113,6 +113,7 @@ func (r *rig) create() *tarnv1.Replica {
 	r.t.Helper()
 	_, err := r.api.ShareTypes.CreateShareType(r.t.Context(), &tarnv1.CreateShareTypeRequest{Name: "safe", ExtraSpecs: map[string]string{
 		"driver_handles_share_servers": "false", "replication_type": "readable", "tarn:encryption": "on", "tarn:rpo": "20s",
+		"tarn:copy_key": "never", // the tests bring the key to each host themselves
 	}})
 	must(r.t, err)
 	share, err := r.api.Shares.CreateShare(r.t.Context(), &tarnv1.CreateShareRequest{Name: "secrets", SizeGib: 1, ShareType: "safe"})

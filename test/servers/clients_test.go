@@ -64,6 +64,7 @@ func TestUpgrade(t *testing.T) {
 		s.until(s1, replicateHome)
 		s.sh(s2, allowTree)
 		s.until(s1, replicateTree)
+		s.sh(s1, "tarn share set srv --property key=saved") // s2 gets the member's key later
 		s.giveAddresses()
 	})
 	s.step("first upgrade", func() {

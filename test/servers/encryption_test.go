@@ -105,13 +105,17 @@ func (s *site) latePoolKeys() {
 	s.importAnew(s2)
 }
 
-// copiesOnAPlainPool makes the unencrypted copies that earlier releases have accepted. Each is a problem until it is acknowledged.
+// copiesOnAPlainPool makes the unencrypted copies that the request has to accept.
 func (s *site) copiesOnAPlainPool() {
 	s.sh(s2, printKey+" | zfs create -o encryption=on -o keyformat=hex usb/locked")
 	s.sh(s1, "zfs create usb/docs; "+fill("/usb/docs", public))
-	s.says(s.sh(s1, "tarn replicate usb/docs --to s2 --into usb/locked/docs"), "UNENCRYPTED, although usb/locked")
+	const below, plain = "tarn replicate usb/docs --to s2 --into usb/locked/docs", "tarn -q replica create pay --to s1#usb --wait"
+	s.says(s.sh(s1, "! "+below), "UNENCRYPTED, although usb/locked")
+	s.says(s.sh(s1, below+" --unencrypted"), "UNENCRYPTED, although usb/locked")
 	s.sh(s1, "tarn -q share-type create two --replication-type dr; tarn -q share create pay --type two --size 1 --to s1#tank --wait")
-	s.says(s.sh(s1, "tarn -q replica create pay --to s1#usb --wait"), "UNENCRYPTED, although the active")
+	s.says(s.sh(s1, "! "+plain), "UNENCRYPTED, although the pool of its source")
+	s.sh(s1, plain+" --unencrypted; ! tarn check | grep unencrypted")
+	s.sh(s1, "for r in docs/s2 pay/s1#usb; do tarn -q replica set $r --property unencrypted=no; done")
 	s.until(s1, "test $(tarn check | grep -c '^warning copy_unencrypted') = 2")
 	s.sh(s1, "tarn check | sed -n '/unencrypted=/s/^ *next: //p' | sh -e >/dev/null; ! tarn check | grep unencrypted")
 	s.sh(s2, "zpool sync")

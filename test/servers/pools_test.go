@@ -54,6 +54,7 @@ func (s *site) changeKey() {
 	s.sh(s1, `head -c32 /dev/urandom >/root/key; zfs create -o encryption=on -o keyformat=raw -o keylocation=file:///root/key tank/vault
 		zfs set sharenfs=rw=@192.0.2.0/24 tank/vault; echo one >/tank/vault/file`)
 	plan := s.sh(s1, "tarn replicate tank/vault --to s1#drawer --allow 192.0.2.0/24")
+	s.sh(s1, "tarn share set vault --property key=saved")
 	s.says(plan, "it gets no quota", "tarn loads its key from file:///root/key", "keys are not copied")
 	s.sh(s1, "test $(zfs get -Hp -o value refquota tank/vault) = 0; tarn share show vault | grep 'has no key'; zfs set keylocation=file:///root/key drawer/vault")
 	s.until(s1, "zfs get -H -o value keystatus drawer/vault | grep -x available")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 
 	"tarn/cmd/tarn/command"
 	"tarn/internal/extraspec"
@@ -12,7 +13,20 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-const unencryptedAdvice = "Only a pool that is encrypted at its top encrypts it. Such a copy is a problem until you accept it"
+// unencryptedFlag is the flag of the commands that make a copy.
+type unencryptedFlag struct {
+	Unencrypted bool `help:"Accept a copy that is not encrypted, although its source or a dataset above it is."`
+}
+
+// accepting returns the metadata of a request, with what the flag says.
+func (f unencryptedFlag) accepting(metadata map[string]string) map[string]string {
+	if !f.Unencrypted {
+		return metadata
+	}
+	all := map[string]string{extraspec.UnencryptedKey: extraspec.UnencryptedValue}
+	maps.Copy(all, metadata)
+	return all
+}
 
 // printPoolKeyPlan says how the copy's pool bears on its encryption.
 func printPoolKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
@@ -21,33 +35,20 @@ func printPoolKeyPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *ta
 		fmt.Fprintln(w, "  it can get no copy on a pool without a key; with --backup instead it could, but would never be promoted")
 	}
 	if below := plan.GetUnencryptedBelow(); below != "" {
-		fmt.Fprintf(w, "  the copy is stored UNENCRYPTED, although %s is encrypted\n  %s\n", command.Printable(below), unencryptedAdvice)
+		fmt.Fprintf(w, "  the copy is stored UNENCRYPTED, although %s is encrypted\n", command.Printable(below))
 	}
 }
 
-// confirmEncryption warns of a new copy that would be less encrypted than its source or its place, and asks. It leaves a
-// refusal to the creation.
-func (a *app) confirmEncryption(ctx context.Context, req *tarnv1.CreateReplicaRequest, yes bool) error {
+// checkEncryption refuses a copy that its creation would refuse as unencrypted, for a command that does not get so far at once.
+// It leaves other errors to the creation.
+func (a *app) checkEncryption(ctx context.Context, req *tarnv1.CreateReplicaRequest) error {
 	preview, _ := a.api.Replicas.PreviewReplicaEncryption(ctx, req)
-	return a.confirmUnencrypted(ctx, preview, yes)
-}
-
-// confirmEncryptionOfClone is confirmEncryption for a new share that may be a clone.
-func (a *app) confirmEncryptionOfClone(ctx context.Context, req *tarnv1.CreateShareRequest, yes bool) error {
-	if req.GetFromShareId()+req.GetSnapshotId() == "" {
-		return nil
-	}
-	preview, _ := a.api.Shares.PreviewShareEncryption(ctx, req)
-	return a.confirmUnencrypted(ctx, preview, yes)
-}
-
-func (a *app) confirmUnencrypted(ctx context.Context, preview *tarnv1.EncryptionPreview, yes bool) error {
 	if preview.GetUnencrypted() == tarnv1.Unencrypted_UNENCRYPTED_UNSPECIFIED {
 		return nil
 	}
-	encrypted := cmp.Or(preview.GetBelow(), "the active replica's pool")
-	fmt.Fprintf(a.stderr, "the copy is stored UNENCRYPTED, although %s is encrypted\n%s\n", command.Printable(encrypted), unencryptedAdvice)
-	return a.Confirm(ctx, yes, "Anybody with its disks can read the files.")
+	encrypted := command.Printable(cmp.Or(preview.GetBelow(), "the pool of its source"))
+	return fail(command.ExitRefused, "the copy would be stored UNENCRYPTED, although %s is encrypted", encrypted).
+		next("choose a pool that is encrypted at its top, or accept it with --unencrypted")
 }
 
 // warnOfNewKey says that the key of a new share has to be saved. Its host names the file once the share is available.
@@ -57,6 +58,11 @@ func (a *app) warnOfNewKey(ctx context.Context, s *tarnv1.Share) {
 	}
 	owner, _ := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: s.GetFencing().GetOwnerReplicaId()})
 	file := cmp.Or(owner.GetObserved().GetKeyFile(), s.GetId()+".key in encryption.key_dir")
+	if extraspec.KeyCopying(s.GetExtraSpecs()) != tarnv1.KeyCopying_KEY_COPYING_UNSPECIFIED {
+		fmt.Fprintf(a.stderr, "SAVE ITS KEY: %s and the hosts of its copies get it, as the file %s. Off-site hosts do not\n",
+			command.Printable(cmp.Or(hostpool.Host(owner.GetHost()), "its host")), command.Printable(file))
+		return
+	}
 	fmt.Fprintf(a.stderr, "SAVE ITS KEY: only %s gets it, as the file %s. Without that file no copy can be read\n"+
 		"Copy it to a safe place, and to the same directory on each host that is to serve the share\n",
 		command.Printable(cmp.Or(hostpool.Host(owner.GetHost()), "its host")), command.Printable(file))

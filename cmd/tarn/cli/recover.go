@@ -28,6 +28,7 @@ import (
 // recoverFlags are the flags of both commands that bring shares back.
 type recoverFlags struct {
 	command.YesFlag
+	unencryptedFlag
 	To      string        `help:"Host for the shares, as HOST or HOST#POOL. Defaults to this machine." placeholder:"HOST"`
 	Newest  bool          `help:"Let each member of a group go on from its newest state, instead of from the newest moment that all have."`
 	DryRun  bool          `help:"Print the plan, and change nothing."`
@@ -132,6 +133,7 @@ func (c *offsiteRecover) Run(ctx context.Context, a *app, _ *client.Client) erro
 // recover prints the plan of a request, starts it, and waits until all is served. Repeating it goes on waiting.
 func (c *recoverFlags) recover(ctx context.Context, a *app, req *tarnv1.RecoverSharesRequest) error {
 	own, _ := conf.Load(install.AgentFile) // it has no name unless this machine is a storage host
+	req.Unencrypted = c.Unencrypted
 	if req.ToHost, req.Newest = cmp.Or(c.To, own.Name), c.Newest; req.GetToHost() == "" {
 		return usage("this machine is no storage host").next("name one with --to")
 	}

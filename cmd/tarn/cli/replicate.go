@@ -30,6 +30,7 @@ type replicateCmd struct {
 	To         string   `required:"" help:"Host for the copy, as HOST or HOST#POOL, which may be a second pool of the same host. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From       string   `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	accessFlags
+	unencryptedFlag
 	Copy      string        `help:"Existing copy on the target host, or none to send everything." placeholder:"DATASET"`
 	Into      string        `help:"Full name of the copy, which may exist. Defaults to a dataset with a snapshot in common, or else to the same name below the copy's pool." placeholder:"DATASET"`
 	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
@@ -142,7 +143,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (answer *tarnv1.Replic
 	ask := &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, Recursive: c.Recursive, Exclude: c.Exclude, OneInstant: c.OneInstant, Backup: c.Backup,
 		FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths,
-		Name: c.Name, ShareType: c.Type,
+		Name: c.Name, ShareType: c.Type, Unencrypted: c.Unencrypted,
 		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory,
 		DryRun: true, MaxWait: durationpb.New(planPatience),
 	}

@@ -43,8 +43,10 @@ func (c *replicateCmd) planAgain(ctx context.Context, a *app, req *tarnv1.Replic
 		fmt.Fprintln(a.stderr, "not copied: the states that --no-history or the copy's own policy leave out; `tarn history` shows the replicas of each state")
 	}
 	place := &tarnv1.CreateReplicaRequest{ShareId: s.GetId(), OnlyHost: req.GetToHost(), FromDataset: cmp.Or(c.Into, req.GetInto())}
-	if err := a.confirmEncryption(ctx, place, c.Yes || c.DryRun); err != nil {
-		return err
+	if place.Metadata = c.accepting(nil); there == nil {
+		if err := a.checkEncryption(ctx, place); err != nil {
+			return err
+		}
 	}
 	if found := req.GetCopy(); there == nil && c.Copy == "" && found != "" && found != workflow.NoCopy {
 		if err := a.confirmContinuing(ctx, found, hostpool.Host(req.GetToHost()), c.Yes || c.DryRun); err != nil {

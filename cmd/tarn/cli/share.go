@@ -102,6 +102,7 @@ type shareCreate struct {
 	clientSpecs
 	nameFlag
 	consistentFlag
+	unencryptedFlag
 	Name             string   `arg:"" optional:"" help:"Name of the share. It need not be unique."`
 	Size             *gib     `help:"Size, such as 10 (GiB), 500G or 2T; with --snapshot, at least the snapshot's size. Required unless --from is given." placeholder:"GIB"`
 	Type             string   `aliases:"share-type,share_type" help:"Share type. Without this flag, the default type is used." placeholder:"TYPE"`
@@ -137,7 +138,8 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 	}
 	req := &tarnv1.CreateShareRequest{
 		Id: c.ID, Name: c.Name, Description: c.Description, SizeGib: int64(*cmp.Or(c.Size, new(gib))), ShareProto: c.Protocol, ShareType: c.Type,
-		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
+		AvailabilityZone: c.AvailabilityZone, Metadata: c.accepting(metadata), IsPublic: c.Public,
+		OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
 	}
 	if req.FromShareId, err = optionalID(ctx, c.From, a.share); err != nil {
 		return nil, err
@@ -156,9 +158,6 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error {
 	req, err := c.request(ctx, a)
 	if err != nil {
-		return err
-	}
-	if err := a.confirmEncryptionOfClone(ctx, req, c.Yes); err != nil {
 		return err
 	}
 	s, err := api.Shares.CreateShare(ctx, req)

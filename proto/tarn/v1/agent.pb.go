@@ -76,6 +76,59 @@ func (BackupPart) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{0}
 }
 
+// KeyCopying says which key file the owner of an encrypted share gives to the ordinary hosts of its copies.
+type KeyCopying int32
+
+const (
+	// None.
+	KeyCopying_KEY_COPYING_UNSPECIFIED KeyCopying = 0
+	// One that tarn is known to have made.
+	KeyCopying_KEY_COPYING_MADE KeyCopying = 1
+	// Also one of which that is not recorded.
+	KeyCopying_KEY_COPYING_ALWAYS KeyCopying = 2
+)
+
+// Enum value maps for KeyCopying.
+var (
+	KeyCopying_name = map[int32]string{
+		0: "KEY_COPYING_UNSPECIFIED",
+		1: "KEY_COPYING_MADE",
+		2: "KEY_COPYING_ALWAYS",
+	}
+	KeyCopying_value = map[string]int32{
+		"KEY_COPYING_UNSPECIFIED": 0,
+		"KEY_COPYING_MADE":        1,
+		"KEY_COPYING_ALWAYS":      2,
+	}
+)
+
+func (x KeyCopying) Enum() *KeyCopying {
+	p := new(KeyCopying)
+	*p = x
+	return p
+}
+
+func (x KeyCopying) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (KeyCopying) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_agent_proto_enumTypes[1].Descriptor()
+}
+
+func (KeyCopying) Type() protoreflect.EnumType {
+	return &file_tarn_v1_agent_proto_enumTypes[1]
+}
+
+func (x KeyCopying) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use KeyCopying.Descriptor instead.
+func (KeyCopying) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{1}
+}
+
 // Squash selects the client users that the NFS server maps to the anonymous user.
 type Squash int32
 
@@ -113,11 +166,11 @@ func (x Squash) String() string {
 }
 
 func (Squash) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_agent_proto_enumTypes[1].Descriptor()
+	return file_tarn_v1_agent_proto_enumTypes[2].Descriptor()
 }
 
 func (Squash) Type() protoreflect.EnumType {
-	return &file_tarn_v1_agent_proto_enumTypes[1]
+	return &file_tarn_v1_agent_proto_enumTypes[2]
 }
 
 func (x Squash) Number() protoreflect.EnumNumber {
@@ -126,7 +179,7 @@ func (x Squash) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Squash.Descriptor instead.
 func (Squash) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{1}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{2}
 }
 
 // ReplicaEncryption says how a replica's dataset is stored.
@@ -172,11 +225,11 @@ func (x ReplicaEncryption) String() string {
 }
 
 func (ReplicaEncryption) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_agent_proto_enumTypes[2].Descriptor()
+	return file_tarn_v1_agent_proto_enumTypes[3].Descriptor()
 }
 
 func (ReplicaEncryption) Type() protoreflect.EnumType {
-	return &file_tarn_v1_agent_proto_enumTypes[2]
+	return &file_tarn_v1_agent_proto_enumTypes[3]
 }
 
 func (x ReplicaEncryption) Number() protoreflect.EnumNumber {
@@ -185,7 +238,7 @@ func (x ReplicaEncryption) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaEncryption.Descriptor instead.
 func (ReplicaEncryption) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{3}
 }
 
 type LeaveRequest struct {
@@ -836,6 +889,8 @@ type Assignment struct {
 	WholeRounds bool `protobuf:"varint,840,opt,name=whole_rounds,json=wholeRounds,proto3" json:"whole_rounds,omitempty"`
 	// The share has tarn:pool_encryption: its replicas inherit the keys of their pools, unless they have their own.
 	PoolKey bool `protobuf:"varint,541,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
+	// What tarn:copy_key says. It is never set for a backup, or on an off-site host.
+	KeyCopying KeyCopying `protobuf:"varint,870,opt,name=key_copying,json=keyCopying,proto3,enum=tarn.v1.KeyCopying" json:"key_copying,omitempty"`
 	// For a copy: Replica.verify_ordered_at, and the period of tarn:verify, which is unset for off.
 	VerifyOrderedAt *timestamppb.Timestamp `protobuf:"bytes,810,opt,name=verify_ordered_at,json=verifyOrderedAt,proto3" json:"verify_ordered_at,omitempty"`
 	VerifyPeriod    *durationpb.Duration   `protobuf:"bytes,811,opt,name=verify_period,json=verifyPeriod,proto3" json:"verify_period,omitempty"`
@@ -1332,6 +1387,13 @@ func (x *Assignment) GetPoolKey() bool {
 	return false
 }
 
+func (x *Assignment) GetKeyCopying() KeyCopying {
+	if x != nil {
+		return x.KeyCopying
+	}
+	return KeyCopying_KEY_COPYING_UNSPECIFIED
+}
+
 func (x *Assignment) GetVerifyOrderedAt() *timestamppb.Timestamp {
 	if x != nil {
 		return x.VerifyOrderedAt
@@ -1571,7 +1633,9 @@ type Peer struct {
 	// In the owner's assignment: the peer takes the owner's place, and is sent all snapshots.
 	Inherits bool `protobuf:"varint,480,opt,name=inherits,proto3" json:"inherits,omitempty"`
 	// In the owner's assignment: host:port at which clients would mount the share after a failover to the peer.
-	NfsAddress    string `protobuf:"bytes,530,opt,name=nfs_address,json=nfsAddress,proto3" json:"nfs_address,omitempty"`
+	NfsAddress string `protobuf:"bytes,530,opt,name=nfs_address,json=nfsAddress,proto3" json:"nfs_address,omitempty"`
+	// In the owner's assignment: the peer is a copy on an ordinary host, and may fetch the key as key_copying says.
+	GetsKey       bool `protobuf:"varint,870,opt,name=gets_key,json=getsKey,proto3" json:"gets_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1681,6 +1745,13 @@ func (x *Peer) GetNfsAddress() string {
 		return x.NfsAddress
 	}
 	return ""
+}
+
+func (x *Peer) GetGetsKey() bool {
+	if x != nil {
+		return x.GetsKey
+	}
+	return false
 }
 
 // CloneSource locates the snapshot from which a new share is created, on a pool of the same
@@ -6857,7 +6928,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xad\x15\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xe4\x15\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -6937,7 +7008,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12\"\n" +
 	"\fwhole_rounds\x18\xc8\x06 \x01(\bR\vwholeRounds\x12\x1a\n" +
-	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\x12G\n" +
+	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\x125\n" +
+	"\vkey_copying\x18\xe6\x06 \x01(\x0e2\x13.tarn.v1.KeyCopyingR\n" +
+	"keyCopying\x12G\n" +
 	"\x11verify_ordered_at\x18\xaa\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x0fverifyOrderedAt\x12?\n" +
 	"\rverify_period\x18\xab\x06 \x01(\v2\x19.google.protobuf.DurationR\fverifyPeriod\x121\n" +
 	"\bsettings\x18\xbe\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\bsettings\x12\x19\n" +
@@ -6954,7 +7027,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x87\x03\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xa3\x03\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
@@ -6968,7 +7041,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\aoffsite\x18\xae\x03 \x01(\bR\aoffsite\x12\x1b\n" +
 	"\binherits\x18\xe0\x03 \x01(\bR\binherits\x12 \n" +
 	"\vnfs_address\x18\x92\x04 \x01(\tR\n" +
-	"nfsAddress\"\x82\x01\n" +
+	"nfsAddress\x12\x1a\n" +
+	"\bgets_key\x18\xe6\x06 \x01(\bR\agetsKey\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
@@ -7459,7 +7533,12 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"BackupPart\x12\x1b\n" +
 	"\x17BACKUP_PART_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12BACKUP_PART_SOURCE\x10\x01\x12\x14\n" +
-	"\x10BACKUP_PART_COPY\x10\x02*R\n" +
+	"\x10BACKUP_PART_COPY\x10\x02*W\n" +
+	"\n" +
+	"KeyCopying\x12\x1b\n" +
+	"\x17KEY_COPYING_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10KEY_COPYING_MADE\x10\x01\x12\x16\n" +
+	"\x12KEY_COPYING_ALWAYS\x10\x02*R\n" +
 	"\x06Squash\x12\x16\n" +
 	"\x12SQUASH_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
@@ -7492,311 +7571,313 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_agent_proto_rawDescData
 }
 
-var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
-	(Squash)(0),                   // 1: tarn.v1.Squash
-	(ReplicaEncryption)(0),        // 2: tarn.v1.ReplicaEncryption
-	(*LeaveRequest)(nil),          // 3: tarn.v1.LeaveRequest
-	(*LeaveResponse)(nil),         // 4: tarn.v1.LeaveResponse
-	(*EndingShare)(nil),           // 5: tarn.v1.EndingShare
-	(*RegisterRequest)(nil),       // 6: tarn.v1.RegisterRequest
-	(*RegisterResponse)(nil),      // 7: tarn.v1.RegisterResponse
-	(*Revocations)(nil),           // 8: tarn.v1.Revocations
-	(*AssignmentsRequest)(nil),    // 9: tarn.v1.AssignmentsRequest
-	(*AssignmentsResponse)(nil),   // 10: tarn.v1.AssignmentsResponse
-	(*Assignment)(nil),            // 11: tarn.v1.Assignment
-	(*Inheritance)(nil),           // 12: tarn.v1.Inheritance
-	(*RootDirectory)(nil),         // 13: tarn.v1.RootDirectory
-	(*Source)(nil),                // 14: tarn.v1.Source
-	(*Peer)(nil),                  // 15: tarn.v1.Peer
-	(*CloneSource)(nil),           // 16: tarn.v1.CloneSource
-	(*WantedSnapshot)(nil),        // 17: tarn.v1.WantedSnapshot
-	(*Exports)(nil),               // 18: tarn.v1.Exports
-	(*ExportRule)(nil),            // 19: tarn.v1.ExportRule
-	(*ReplicationOptions)(nil),    // 20: tarn.v1.ReplicationOptions
-	(*ReportRequest)(nil),         // 21: tarn.v1.ReportRequest
-	(*FenceFailure)(nil),          // 22: tarn.v1.FenceFailure
-	(*ReportResponse)(nil),        // 23: tarn.v1.ReportResponse
-	(*Inquiry)(nil),               // 24: tarn.v1.Inquiry
-	(*InquiryAnswer)(nil),         // 25: tarn.v1.InquiryAnswer
-	(*OffersQuestion)(nil),        // 26: tarn.v1.OffersQuestion
-	(*OffersAnswer)(nil),          // 27: tarn.v1.OffersAnswer
-	(*OfferPlanQuestion)(nil),     // 28: tarn.v1.OfferPlanQuestion
-	(*Offer)(nil),                 // 29: tarn.v1.Offer
-	(*RetentionQuestion)(nil),     // 30: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 31: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 32: tarn.v1.HistoryAnswer
-	(*SnapshotsQuestion)(nil),     // 33: tarn.v1.SnapshotsQuestion
-	(*SnapshotsAnswer)(nil),       // 34: tarn.v1.SnapshotsAnswer
-	(*ContainersQuestion)(nil),    // 35: tarn.v1.ContainersQuestion
-	(*ContainersAnswer)(nil),      // 36: tarn.v1.ContainersAnswer
-	(*DivergentQuestion)(nil),     // 37: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 38: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 39: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 40: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 41: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 42: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 43: tarn.v1.ReplicaReport
-	(*CleanStop)(nil),             // 44: tarn.v1.CleanStop
-	(*SnapshotList)(nil),          // 45: tarn.v1.SnapshotList
-	(*ListedSnapshot)(nil),        // 46: tarn.v1.ListedSnapshot
-	(*MirrorReport)(nil),          // 47: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 48: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 49: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 50: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 51: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 52: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 53: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 54: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 55: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 56: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 57: tarn.v1.Endpoint
-	(*Connections)(nil),           // 58: tarn.v1.Connections
-	(*Place)(nil),                 // 59: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 60: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 61: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 62: tarn.v1.StoredCopy
-	(*PledgeTerms)(nil),           // 63: tarn.v1.PledgeTerms
-	(*PledgeOrder)(nil),           // 64: tarn.v1.PledgeOrder
-	(*PledgeReport)(nil),          // 65: tarn.v1.PledgeReport
-	nil,                           // 66: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 67: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 68: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 69: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 70: tarn.v1.PurgeOrder
-	(Role)(0),                     // 71: tarn.v1.Role
-	(*LineageEntry)(nil),          // 72: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 73: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 74: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 75: tarn.v1.Mirror
-	(*Tree)(nil),                  // 76: tarn.v1.Tree
-	(*Offsite)(nil),               // 77: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 78: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 79: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 80: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 81: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 82: tarn.v1.Pin
-	(*OwnSettings)(nil),           // 83: tarn.v1.OwnSettings
-	(AccessLevel)(0),              // 84: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 85: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 86: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 87: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 88: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 89: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 90: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 91: tarn.v1.DiskTrouble
-	(*ReplicaWays)(nil),           // 92: tarn.v1.ReplicaWays
-	(*GossipOrders)(nil),          // 93: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 94: tarn.v1.CheckRecoveryRequest
-	(*PathsQuestion)(nil),         // 95: tarn.v1.PathsQuestion
-	(*RetentionPreview)(nil),      // 96: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 97: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 98: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 99: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 100: tarn.v1.CheckRecoveryResponse
-	(*OfferPlan)(nil),             // 101: tarn.v1.OfferPlan
-	(*PathsAnswer)(nil),           // 102: tarn.v1.PathsAnswer
-	(*HistoryState)(nil),          // 103: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 104: tarn.v1.PoolIntegrity
-	(*Reservations)(nil),          // 105: tarn.v1.Reservations
-	(*TransferProgress)(nil),      // 106: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 107: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 108: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 109: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 110: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 111: tarn.v1.TreeSurvey
-	(*Comparison)(nil),            // 112: tarn.v1.Comparison
-	(*ComparisonProgress)(nil),    // 113: tarn.v1.ComparisonProgress
-	(*RecoveryGoal)(nil),          // 114: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 115: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 116: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 117: tarn.v1.StateList
+	(KeyCopying)(0),               // 1: tarn.v1.KeyCopying
+	(Squash)(0),                   // 2: tarn.v1.Squash
+	(ReplicaEncryption)(0),        // 3: tarn.v1.ReplicaEncryption
+	(*LeaveRequest)(nil),          // 4: tarn.v1.LeaveRequest
+	(*LeaveResponse)(nil),         // 5: tarn.v1.LeaveResponse
+	(*EndingShare)(nil),           // 6: tarn.v1.EndingShare
+	(*RegisterRequest)(nil),       // 7: tarn.v1.RegisterRequest
+	(*RegisterResponse)(nil),      // 8: tarn.v1.RegisterResponse
+	(*Revocations)(nil),           // 9: tarn.v1.Revocations
+	(*AssignmentsRequest)(nil),    // 10: tarn.v1.AssignmentsRequest
+	(*AssignmentsResponse)(nil),   // 11: tarn.v1.AssignmentsResponse
+	(*Assignment)(nil),            // 12: tarn.v1.Assignment
+	(*Inheritance)(nil),           // 13: tarn.v1.Inheritance
+	(*RootDirectory)(nil),         // 14: tarn.v1.RootDirectory
+	(*Source)(nil),                // 15: tarn.v1.Source
+	(*Peer)(nil),                  // 16: tarn.v1.Peer
+	(*CloneSource)(nil),           // 17: tarn.v1.CloneSource
+	(*WantedSnapshot)(nil),        // 18: tarn.v1.WantedSnapshot
+	(*Exports)(nil),               // 19: tarn.v1.Exports
+	(*ExportRule)(nil),            // 20: tarn.v1.ExportRule
+	(*ReplicationOptions)(nil),    // 21: tarn.v1.ReplicationOptions
+	(*ReportRequest)(nil),         // 22: tarn.v1.ReportRequest
+	(*FenceFailure)(nil),          // 23: tarn.v1.FenceFailure
+	(*ReportResponse)(nil),        // 24: tarn.v1.ReportResponse
+	(*Inquiry)(nil),               // 25: tarn.v1.Inquiry
+	(*InquiryAnswer)(nil),         // 26: tarn.v1.InquiryAnswer
+	(*OffersQuestion)(nil),        // 27: tarn.v1.OffersQuestion
+	(*OffersAnswer)(nil),          // 28: tarn.v1.OffersAnswer
+	(*OfferPlanQuestion)(nil),     // 29: tarn.v1.OfferPlanQuestion
+	(*Offer)(nil),                 // 30: tarn.v1.Offer
+	(*RetentionQuestion)(nil),     // 31: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 32: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 33: tarn.v1.HistoryAnswer
+	(*SnapshotsQuestion)(nil),     // 34: tarn.v1.SnapshotsQuestion
+	(*SnapshotsAnswer)(nil),       // 35: tarn.v1.SnapshotsAnswer
+	(*ContainersQuestion)(nil),    // 36: tarn.v1.ContainersQuestion
+	(*ContainersAnswer)(nil),      // 37: tarn.v1.ContainersAnswer
+	(*DivergentQuestion)(nil),     // 38: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 39: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 40: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 41: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 42: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 43: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 44: tarn.v1.ReplicaReport
+	(*CleanStop)(nil),             // 45: tarn.v1.CleanStop
+	(*SnapshotList)(nil),          // 46: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 47: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 48: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 49: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 50: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 51: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 52: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 53: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 54: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 55: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 56: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 57: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 58: tarn.v1.Endpoint
+	(*Connections)(nil),           // 59: tarn.v1.Connections
+	(*Place)(nil),                 // 60: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 61: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 62: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 63: tarn.v1.StoredCopy
+	(*PledgeTerms)(nil),           // 64: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 65: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 66: tarn.v1.PledgeReport
+	nil,                           // 67: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 68: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 69: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 70: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 71: tarn.v1.PurgeOrder
+	(Role)(0),                     // 72: tarn.v1.Role
+	(*LineageEntry)(nil),          // 73: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 74: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 75: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 76: tarn.v1.Mirror
+	(*Tree)(nil),                  // 77: tarn.v1.Tree
+	(*Offsite)(nil),               // 78: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 79: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 80: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 81: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 82: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 83: tarn.v1.Pin
+	(*OwnSettings)(nil),           // 84: tarn.v1.OwnSettings
+	(AccessLevel)(0),              // 85: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 86: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 87: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 88: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 89: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 90: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 91: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 92: tarn.v1.DiskTrouble
+	(*ReplicaWays)(nil),           // 93: tarn.v1.ReplicaWays
+	(*GossipOrders)(nil),          // 94: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 95: tarn.v1.CheckRecoveryRequest
+	(*PathsQuestion)(nil),         // 96: tarn.v1.PathsQuestion
+	(*RetentionPreview)(nil),      // 97: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 98: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 99: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 100: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 101: tarn.v1.CheckRecoveryResponse
+	(*OfferPlan)(nil),             // 102: tarn.v1.OfferPlan
+	(*PathsAnswer)(nil),           // 103: tarn.v1.PathsAnswer
+	(*HistoryState)(nil),          // 104: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 105: tarn.v1.PoolIntegrity
+	(*Reservations)(nil),          // 106: tarn.v1.Reservations
+	(*TransferProgress)(nil),      // 107: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 108: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 109: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 110: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 111: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 112: tarn.v1.TreeSurvey
+	(*Comparison)(nil),            // 113: tarn.v1.Comparison
+	(*ComparisonProgress)(nil),    // 114: tarn.v1.ComparisonProgress
+	(*RecoveryGoal)(nil),          // 115: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 116: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 117: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 118: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	5,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	68,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	68,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
-	8,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	69,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
-	11,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	70,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	71,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
-	14,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
-	15,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
-	17,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
-	17,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
-	18,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	69,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	69,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
-	20,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	72,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
-	16,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	73,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	74,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
-	13,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	75,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	76,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	77,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	78,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	79,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	6,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
+	69,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	69,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	9,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
+	70,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	12,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
+	71,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	72,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	15,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
+	16,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
+	18,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
+	18,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
+	19,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
+	70,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	70,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	21,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
+	73,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	17,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
+	74,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	75,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	14,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
+	76,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	77,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	78,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	79,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	80,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
 	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	80,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	81,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	82,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
-	12,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	64,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	78,  // 32: tarn.v1.Assignment.verify_ordered_at:type_name -> google.protobuf.Timestamp
-	69,  // 33: tarn.v1.Assignment.verify_period:type_name -> google.protobuf.Duration
-	83,  // 34: tarn.v1.Assignment.settings:type_name -> tarn.v1.OwnSettings
-	78,  // 35: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
-	15,  // 36: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	74,  // 37: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	78,  // 38: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	14,  // 39: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	19,  // 40: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	1,   // 41: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	57,  // 42: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	57,  // 43: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	84,  // 44: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	43,  // 45: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	41,  // 46: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	85,  // 47: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	25,  // 48: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	86,  // 49: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	87,  // 50: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	40,  // 51: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	88,  // 52: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	78,  // 53: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	78,  // 54: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	58,  // 55: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	89,  // 56: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	90,  // 57: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	22,  // 58: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	91,  // 59: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	92,  // 60: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
-	78,  // 61: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	24,  // 62: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	93,  // 63: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	8,   // 64: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	58,  // 65: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	78,  // 66: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	69,  // 67: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	30,  // 68: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	37,  // 69: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	38,  // 70: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	39,  // 71: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	31,  // 72: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	60,  // 73: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	94,  // 74: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	33,  // 75: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	35,  // 76: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	26,  // 77: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
-	28,  // 78: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
-	95,  // 79: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
-	96,  // 80: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	97,  // 81: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	98,  // 82: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	99,  // 83: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	32,  // 84: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	61,  // 85: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	100, // 86: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	34,  // 87: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	36,  // 88: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	27,  // 89: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
-	101, // 90: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
-	102, // 91: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
-	29,  // 92: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
-	29,  // 93: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
-	38,  // 94: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
-	74,  // 95: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	78,  // 96: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	78,  // 97: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	103, // 98: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	66,  // 99: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	76,  // 100: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	74,  // 101: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	74,  // 102: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	42,  // 103: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	104, // 104: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	105, // 105: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
-	71,  // 106: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	78,  // 107: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	69,  // 108: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	106, // 109: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	51,  // 110: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	107, // 111: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	52,  // 112: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	108, // 113: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	53,  // 114: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	53,  // 115: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	86,  // 116: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	109, // 117: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	50,  // 118: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	110, // 119: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	49,  // 120: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	47,  // 121: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	59,  // 122: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	111, // 123: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	45,  // 124: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	65,  // 125: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	2,   // 126: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	44,  // 127: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
-	112, // 128: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
-	113, // 129: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
-	83,  // 130: tarn.v1.ReplicaReport.settings:type_name -> tarn.v1.OwnSettings
-	46,  // 131: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	67,  // 132: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	48,  // 133: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	69,  // 134: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	78,  // 135: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	78,  // 136: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	78,  // 137: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	78,  // 138: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	78,  // 139: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	55,  // 140: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	63,  // 141: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	55,  // 142: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	55,  // 143: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	69,  // 144: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	69,  // 145: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	69,  // 146: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	78,  // 147: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	62,  // 148: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	79,  // 149: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	78,  // 150: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	114, // 151: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	78,  // 152: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	78,  // 153: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	114, // 154: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	115, // 155: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	78,  // 156: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	78,  // 157: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	80,  // 158: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	116, // 159: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	78,  // 160: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	83,  // 161: tarn.v1.StoredCopy.settings:type_name -> tarn.v1.OwnSettings
-	14,  // 162: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	69,  // 163: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	69,  // 164: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	45,  // 165: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	117, // 166: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	6,   // 167: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	9,   // 168: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	21,  // 169: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	54,  // 170: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	3,   // 171: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	7,   // 172: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	10,  // 173: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	23,  // 174: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	56,  // 175: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	4,   // 176: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	172, // [172:177] is the sub-list for method output_type
-	167, // [167:172] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	81,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	82,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	83,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	13,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
+	65,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	1,   // 32: tarn.v1.Assignment.key_copying:type_name -> tarn.v1.KeyCopying
+	79,  // 33: tarn.v1.Assignment.verify_ordered_at:type_name -> google.protobuf.Timestamp
+	70,  // 34: tarn.v1.Assignment.verify_period:type_name -> google.protobuf.Duration
+	84,  // 35: tarn.v1.Assignment.settings:type_name -> tarn.v1.OwnSettings
+	79,  // 36: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	16,  // 37: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	75,  // 38: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	79,  // 39: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	15,  // 40: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	20,  // 41: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	2,   // 42: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	58,  // 43: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	58,  // 44: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	85,  // 45: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	44,  // 46: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	42,  // 47: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	86,  // 48: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	26,  // 49: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	87,  // 50: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	88,  // 51: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	41,  // 52: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	89,  // 53: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	79,  // 54: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	79,  // 55: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	59,  // 56: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	90,  // 57: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	91,  // 58: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	23,  // 59: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	92,  // 60: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	93,  // 61: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	79,  // 62: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	25,  // 63: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	94,  // 64: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	9,   // 65: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	59,  // 66: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	79,  // 67: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	70,  // 68: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	31,  // 69: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	38,  // 70: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	39,  // 71: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	40,  // 72: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	32,  // 73: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	61,  // 74: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	95,  // 75: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	34,  // 76: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	36,  // 77: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	27,  // 78: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
+	29,  // 79: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
+	96,  // 80: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
+	97,  // 81: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	98,  // 82: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	99,  // 83: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	100, // 84: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	33,  // 85: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	62,  // 86: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	101, // 87: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	35,  // 88: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	37,  // 89: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	28,  // 90: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
+	102, // 91: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
+	103, // 92: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
+	30,  // 93: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
+	30,  // 94: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
+	39,  // 95: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
+	75,  // 96: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	79,  // 97: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	79,  // 98: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	104, // 99: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	67,  // 100: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	77,  // 101: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	75,  // 102: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	75,  // 103: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	43,  // 104: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	105, // 105: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	106, // 106: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
+	72,  // 107: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	79,  // 108: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	70,  // 109: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	107, // 110: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	52,  // 111: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	108, // 112: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	53,  // 113: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	109, // 114: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	54,  // 115: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	54,  // 116: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	87,  // 117: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	110, // 118: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	51,  // 119: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	111, // 120: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	50,  // 121: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	48,  // 122: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	60,  // 123: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	112, // 124: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	46,  // 125: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	66,  // 126: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	3,   // 127: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	45,  // 128: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	113, // 129: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
+	114, // 130: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
+	84,  // 131: tarn.v1.ReplicaReport.settings:type_name -> tarn.v1.OwnSettings
+	47,  // 132: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	68,  // 133: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	49,  // 134: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	70,  // 135: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	79,  // 136: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	79,  // 137: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	79,  // 138: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	79,  // 139: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	79,  // 140: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	56,  // 141: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	64,  // 142: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	56,  // 143: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	56,  // 144: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	70,  // 145: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	70,  // 146: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	70,  // 147: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	79,  // 148: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	63,  // 149: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	80,  // 150: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	79,  // 151: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	115, // 152: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	79,  // 153: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	79,  // 154: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	115, // 155: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	116, // 156: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	79,  // 157: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	79,  // 158: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	81,  // 159: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	117, // 160: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	79,  // 161: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	84,  // 162: tarn.v1.StoredCopy.settings:type_name -> tarn.v1.OwnSettings
+	15,  // 163: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	70,  // 164: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	70,  // 165: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	46,  // 166: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	118, // 167: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	7,   // 168: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	10,  // 169: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	22,  // 170: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	55,  // 171: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	4,   // 172: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	8,   // 173: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	11,  // 174: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	24,  // 175: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	57,  // 176: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	5,   // 177: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	173, // [173:178] is the sub-list for method output_type
+	168, // [168:173] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7846,7 +7927,7 @@ func file_tarn_v1_agent_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
-			NumEnums:      3,
+			NumEnums:      4,
 			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,

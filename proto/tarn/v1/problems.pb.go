@@ -243,6 +243,8 @@ const (
 	ProblemKind_PROBLEM_KIND_SNAPSHOTS_PRUNED ProblemKind = 80
 	// A member has the clients of its group, and the member above it has others.
 	ProblemKind_PROBLEM_KIND_ACCESS_UNDECIDED ProblemKind = 83
+	// Only one host has the key of an encrypted share, and nobody has said that it is saved.
+	ProblemKind_PROBLEM_KIND_KEY_UNSAVED ProblemKind = 87
 )
 
 // Enum value maps for ProblemKind.
@@ -314,6 +316,7 @@ var (
 		70: "PROBLEM_KIND_DECISIONS_DISCARDED",
 		80: "PROBLEM_KIND_SNAPSHOTS_PRUNED",
 		83: "PROBLEM_KIND_ACCESS_UNDECIDED",
+		87: "PROBLEM_KIND_KEY_UNSAVED",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":          0,
@@ -382,6 +385,7 @@ var (
 		"PROBLEM_KIND_DECISIONS_DISCARDED":  70,
 		"PROBLEM_KIND_SNAPSHOTS_PRUNED":     80,
 		"PROBLEM_KIND_ACCESS_UNDECIDED":     83,
+		"PROBLEM_KIND_KEY_UNSAVED":          87,
 	}
 )
 
@@ -691,7 +695,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xea\x10\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\x88\x11\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -759,7 +763,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x17PROBLEM_KIND_ZFS_UNSAFE\x10B\x12$\n" +
 	" PROBLEM_KIND_DECISIONS_DISCARDED\x10F\x12!\n" +
 	"\x1dPROBLEM_KIND_SNAPSHOTS_PRUNED\x10P\x12!\n" +
-	"\x1dPROBLEM_KIND_ACCESS_UNDECIDED\x10SB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x1dPROBLEM_KIND_ACCESS_UNDECIDED\x10S\x12\x1c\n" +
+	"\x18PROBLEM_KIND_KEY_UNSAVED\x10WB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

@@ -1444,7 +1444,8 @@ func (x *ManageReplicaPreviewRequest) GetAvailabilityZone() string {
 	return ""
 }
 
-// EncryptionPreview is empty unless a new replica would be less encrypted than it seems.
+// EncryptionPreview is empty unless a new replica would be less encrypted than it seems. Its creation is then refused, unless
+// the request or the share has the metadata unencrypted=accepted.
 type EncryptionPreview struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Unencrypted Unencrypted            `protobuf:"varint,1,opt,name=unencrypted,proto3,enum=tarn.v1.Unencrypted" json:"unencrypted,omitempty"`
@@ -1627,7 +1628,9 @@ type ReplicateDatasetRequest struct {
 	// With recursive: the group gets tarn:one_instant=true. That is the default once no host of it runs 0.9.
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	// Further NFS clients, and the mapping of their users. allow is added to the entry without a dataset.
-	Access        []*ClientAccess `protobuf:"bytes,600,rep,name=access,proto3" json:"access,omitempty"`
+	Access []*ClientAccess `protobuf:"bytes,600,rep,name=access,proto3" json:"access,omitempty"`
+	// Accept a copy that is not encrypted, although its source or a dataset above it is.
+	Unencrypted   bool `protobuf:"varint,870,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1800,6 +1803,13 @@ func (x *ReplicateDatasetRequest) GetAccess() []*ClientAccess {
 		return x.Access
 	}
 	return nil
+}
+
+func (x *ReplicateDatasetRequest) GetUnencrypted() bool {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return false
 }
 
 type ReplicateDatasetResponse struct {
@@ -3869,8 +3879,10 @@ type RecoverSharesRequest struct {
 	List bool `protobuf:"varint,441,opt,name=list,proto3" json:"list,omitempty"`
 	// With at: bring that state alone, as when an older one cannot be read.
 	WithoutHistory bool `protobuf:"varint,450,opt,name=without_history,json=withoutHistory,proto3" json:"without_history,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Accept shares that come back unencrypted; see RecoveredShare.loses_encryption. Otherwise that is an obstacle.
+	Unencrypted   bool `protobuf:"varint,870,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecoverSharesRequest) Reset() {
@@ -3983,6 +3995,13 @@ func (x *RecoverSharesRequest) GetList() bool {
 func (x *RecoverSharesRequest) GetWithoutHistory() bool {
 	if x != nil {
 		return x.WithoutHistory
+	}
+	return false
+}
+
+func (x *RecoverSharesRequest) GetUnencrypted() bool {
+	if x != nil {
+		return x.Unencrypted
 	}
 	return false
 }
@@ -8398,7 +8417,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
 	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\x12+\n" +
-	"\x06offers\x18\xbc\x05 \x01(\v2\x12.tarn.v1.OfferPlanR\x06offers\"\xdf\x04\n" +
+	"\x06offers\x18\xbc\x05 \x01(\v2\x12.tarn.v1.OfferPlanR\x06offers\"\x82\x05\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -8423,7 +8442,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x06backup\x18\xae\x03 \x01(\bR\x06backup\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12.\n" +
-	"\x06access\x18\xd8\x04 \x03(\v2\x15.tarn.v1.ClientAccessR\x06access\"\xb8\x02\n" +
+	"\x06access\x18\xd8\x04 \x03(\v2\x15.tarn.v1.ClientAccessR\x06access\x12!\n" +
+	"\vunencrypted\x18\xe6\x06 \x01(\bR\vunencrypted\"\xb8\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
@@ -8613,7 +8633,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x15RecoverReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xe3\x02\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x86\x03\n" +
 	"\x14RecoverSharesRequest\x12\x1b\n" +
 	"\tfrom_host\x18\x01 \x01(\tR\bfromHost\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x17\n" +
@@ -8628,7 +8648,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"consistent\x12\x15\n" +
 	"\x05alone\x18\xb8\x03 \x01(\bR\x05alone\x12\x13\n" +
 	"\x04list\x18\xb9\x03 \x01(\bR\x04list\x12(\n" +
-	"\x0fwithout_history\x18\xc2\x03 \x01(\bR\x0ewithoutHistory\"\xba\x01\n" +
+	"\x0fwithout_history\x18\xc2\x03 \x01(\bR\x0ewithoutHistory\x12!\n" +
+	"\vunencrypted\x18\xe6\x06 \x01(\bR\vunencrypted\"\xba\x01\n" +
 	"\bRecovery\x12/\n" +
 	"\x06shares\x18\x01 \x03(\v2\x17.tarn.v1.RecoveredShareR\x06shares\x12%\n" +
 	"\x04left\x18\x02 \x03(\v2\x11.tarn.v1.LeftCopyR\x04left\x12!\n" +
