@@ -93,6 +93,7 @@ func (r *tree) without(name string, check func()) {
 func (r *tree) takeOver() {
 	r.off(s1)
 	r.until(s2, "tarn takeover --s1-is-off")
+	r.hasSaid("members of one instant")
 	r.active = s2
 }
 

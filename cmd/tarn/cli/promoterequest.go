@@ -31,7 +31,8 @@ type promoteFlags struct {
 
 func (c *promoteFlags) request(id string) (*tarnv1.PromoteReplicaRequest, error) {
 	limitsLoss := c.MaxLoss != nil || c.FromSnapshot != "" || len(c.LoseSnapshot) > 0
-	if forceOnly := limitsLoss || c.Newest || c.AttestHostIsDown; forceOnly && !c.Force {
+	forceOnly := limitsLoss || c.Newest || c.AttestHostIsDown
+	if forceOnly && !c.Force {
 		return nil, usage("--max-loss, --from-snapshot, --lose-snapshot, --newest and --attest-host-is-down need --force")
 	}
 	req := &tarnv1.PromoteReplicaRequest{Id: id, OpId: c.OpID, AtOnce: c.AtOnce, Force: c.Force, AttestHostIsDown: c.AttestHostIsDown}
