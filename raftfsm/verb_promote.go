@@ -151,6 +151,9 @@ func (tx *txn) promoteAgain(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Promot
 	if c.GetAutomatic() || c.GetLastResort() {
 		return r, nil
 	}
+	if f.GetMode() != planned && f.GetConsent().GetNewest() != c.GetConsent().GetNewest() { // some members may be sealed
+		return nil, refuseFor(cause.Conflict, "consent.newest", "promotion %s has chosen its states already; cancel it first", c.GetOpId())
+	}
 	if f.GetSecond() != nil && f.GetMode() == c.GetMode() && tx.sameConsent(f, c) {
 		tx.recordSecondConsent(s, actor)
 		return r, nil

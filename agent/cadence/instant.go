@@ -128,7 +128,7 @@ func (c *Cadence) prove(members []*entry, there *inventory.View) {
 }
 
 // missed returns nothing if a further call would bring no member to the instant. Otherwise it returns snapshots of the
-// members that have changed by now, or of all.
+// members that have changed in this round, or of all.
 func (c *Cadence) missed(members []*entry, there *inventory.View, all bool) (again []pending) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,7 +139,8 @@ func (c *Cadence) missed(members []*entry, there *inventory.View, all bool) (aga
 		return nil
 	}
 	for _, e := range members {
-		if d := there.Replica(e.Replica, e.Dataset); e.canRepeat(there) && (all || !e.isUnchanged(d)) {
+		d, isBusy := there.Replica(e.Replica, e.Dataset), c.lastCall[e.Group][e] != "" // its newest writes may not be listed yet
+		if wanted := all || isBusy || !e.isUnchanged(d); wanted && e.canRepeat(there) {
 			name, _ := e.nextSnapshot(false)
 			again, e.seen.Dirty = append(again, e.pending(name)), d.Written
 		}
@@ -147,9 +148,14 @@ func (c *Cadence) missed(members []*entry, there *inventory.View, all bool) (aga
 	return again
 }
 
-// canRepeat reports whether a further snapshot of the entry can be expected to succeed. The caller holds Cadence.mu.
+// canRepeat reports whether a further snapshot of the entry can be expected to succeed, and is in no user's way. The
+// caller holds Cadence.mu.
 func (e *entry) canRepeat(there *inventory.View) bool {
-	return e.seen.Err == nil && there.Replica(e.Replica, e.Dataset) != nil
+	d := there.Replica(e.Replica, e.Dataset)
+	if d == nil || e.seen.Err != nil {
+		return false
+	}
+	return d.Mounted || d.Volume || !e.InPlace
 }
 
 // renewedForTheirGroups returns the entries that need a snapshot even if they are unchanged: the root of a tree that has

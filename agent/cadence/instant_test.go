@@ -49,8 +49,8 @@ func TestOnlyChangedMembersGetSnapshotsOfAnInstant(t *testing.T) {
 		before, want []string
 	}{
 		"one is written":      {want: []string{"b"}},
-		"a miss":              {before: []string{"c"}, want: []string{"b", "c"}},
-		"two misses":          {before: []string{"c", "b"}, want: []string{"b", "c", "abcd"}},
+		"a miss":              {before: []string{"c"}, want: []string{"b", "bc"}},
+		"two misses":          {before: []string{"c", "d"}, want: []string{"b", "bc", "abcd"}},
 		"a copy runs 0.9":     {whole: true, want: []string{"abcd"}},
 		"the same one, again": {before: []string{"b"}, want: []string{"b"}},
 	} {

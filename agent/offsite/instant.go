@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"tarn/agent/naming"
 	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -40,30 +41,72 @@ func (t *Turns) advance(g *group) (moment time.Time) {
 	return moment
 }
 
+// missingPatience is how long a member that the source no longer has holds the instant back. It normally leaves the
+// group before that, but in a busy tree the next one may be missing by then.
+const missingPatience = 2 * time.Minute
+
 // endTurn makes the goals the instant, if they are one. It returns their time if no member is left out.
 func (t *Turns) endTurn(g *group) (moment time.Time) {
+	g.ended = true
 	next, created := instant{}, int64(0)
-	isInstant := !g.mixed
 	for p := range g.members {
-		if p.has(p.goal.GUID) && !p.goal.apart {
+		if p.fitsInstant() {
 			next[p.id()], created = p.goal.state, max(created, p.goal.created)
-		} else if p.counts() {
-			isInstant = false
 		}
 		if p.reached != p.goal.GUID && p.goal.GUID != 0 {
 			p.reached = p.goal.GUID
 			p.Wake()
 		}
 	}
-	if g.ended = true; !isInstant || len(next) == 0 || len(g.members) < g.size() {
+	if !g.isInstant(next) || len(g.members) < g.size() {
 		return moment
 	}
 	if len(next) == len(g.members) {
 		moment = time.Unix(created, 0)
 	}
-	g.moved = false
+	g.moved, g.missingSince = false, time.Time{}
 	t.moveTo(g, next)
 	return moment
+}
+
+// fitsInstant reports whether the replica has a goal that is of the turn's instant. A member that gets no snapshots
+// holds no copy back that never takes over.
+func (p *Pace) fitsInstant() bool {
+	isStuck := p.goal.GUID == p.group.instant[p.id()].GUID && !p.Assignment.GetOneInstant()
+	return p.has(p.goal.GUID) && (!p.goal.apart || isStuck)
+}
+
+// isInstant reports whether next, which has the goals that fit, is an instant of the group.
+func (g *group) isInstant(next instant) bool {
+	if g.mixed || len(next) == 0 || !g.hasWholeRound() {
+		return false
+	}
+	isMissing := false
+	for p := range g.members {
+		switch _, fits := next[p.id()]; {
+		case fits || !p.counts():
+		case p.goal.GUID == 0 && p.Assignment.GetTree() == nil:
+			isMissing = true
+		default:
+			return false
+		}
+	}
+	if !isMissing {
+		return true
+	}
+	g.missingSince = cmp.Or(g.missingSince, time.Now())
+	return len(g.instant) > 0 && time.Since(g.missingSince) > missingPatience
+}
+
+// hasWholeRound reports whether the goals are of one round, where they have to be: a source of 0.9 calls no head apart.
+func (g *group) hasWholeRound() bool {
+	rounds := map[uint64]bool{}
+	for p := range g.members {
+		if v, has := p.Versions.Find(p.goal.GUID); has && p.Assignment.GetOneInstant() && !p.Assignment.GetIdleInstants() {
+			rounds[naming.Round(v.Name, p.Assignment.GetShareId())] = true
+		}
+	}
+	return len(rounds) <= 1 && !rounds[0]
 }
 
 // newBases returns the bases of a promotion or revert that came after the instant, once all members have them. Without
@@ -110,18 +153,25 @@ func (t *Turns) moveTo(g *group, next instant) {
 }
 
 // isSealed reports whether all members that take part in a forced promotion get no more snapshots.
-func (g *group) isSealed(op string, assigned []*tarnv1.Assignment) bool {
+func (t *Turns) isSealed(g *group, op string) bool {
+	if g.saving || g.sealedBy == op {
+		return !g.saving
+	}
+	if !g.all(func(p *Pace) bool { return p.Sealed || p.Assignment.GetOpId() != op }) {
+		return false
+	}
 	sealed := map[string]bool{}
 	for p := range g.members {
-		sealed[p.id()] = p.Sealed && p.Assignment.GetOpId() == op
+		sealed[p.id()] = p.Assignment.GetOpId() == op
 	}
-	for _, a := range assigned {
+	for _, a := range t.Assigned() {
 		isMember := a.GetGroupId() == g.id && a.GetPool() == g.pool
 		if isMember && a.GetOpId() == op && !sealed[a.GetReplicaId()] {
 			return false
 		}
 	}
-	return !g.saving
+	g.sealedBy = op
+	return true
 }
 
 // Forget implements replicate.Pace.

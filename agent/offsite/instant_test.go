@@ -3,6 +3,7 @@ package offsite
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tarn/agent/replicate"
@@ -30,7 +31,8 @@ func newTree(t *testing.T) (r *tree, a, b *member) {
 
 func (r *tree) add(id string) *member {
 	m := newMember(r.turns, id, "g")
-	m.assignment.Offsite, r.members = nil, append(r.members, m)
+	m.assignment.Offsite, m.assignment.OneInstant, m.assignment.IdleInstants = nil, true, true
+	r.members = append(r.members, m)
 	r.turns.Size = func(string, string) int { return len(r.members) }
 	m.stand()
 	return m
@@ -126,6 +128,27 @@ func TestFinalSnapshotsAreAnInstantWhenAllHaveStopped(t *testing.T) {
 	r.want(1, 1)
 	b.final = true
 	r.want(2, 1)
+}
+
+func TestMemberThatTheSourceLacksHoldsTheInstantBackForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, a, b := newTree(t)
+		a.source, b.source = 2, 0
+		a.work(false)
+		r.want(1, 1)
+		<-time.After(2 * missingPatience) // the clock of the bubble
+		a.source = 3
+		a.work(false)
+		r.want(3, 0)
+	})
+}
+
+func TestOnlyWholeRoundsOfAnOlderSourceAreInstants(t *testing.T) {
+	r, a, b := newTree(t)
+	a.assignment.IdleInstants, b.assignment.IdleInstants = false, false
+	a.source = 2
+	a.work(false)
+	r.want(1, 1)
 }
 
 func TestInstantsGoOnWithoutANewMember(t *testing.T) {

@@ -94,10 +94,6 @@ func presentZone(file string) *time.Location {
 
 // Stand implements replicate.Pace.
 func (p *Pace) Stand(now replicate.Standing) (place replicate.Place) {
-	var assigned []*tarnv1.Assignment
-	if now.Assignment.GetSeal() {
-		assigned = p.turns.Assigned()
-	}
 	p.turns.mu.Lock()
 	defer p.turns.mu.Unlock()
 	moved, sealed := p.Head != now.Head, now.Sealed && !p.Sealed
@@ -111,7 +107,7 @@ func (p *Pace) Stand(now replicate.Standing) (place replicate.Place) {
 	g.moved = g.moved || moved
 	g.note(p)
 	place.Moment = p.turns.advance(g)
-	if place.Unsettled = now.Assignment.GetSeal() && !g.isSealed(now.Assignment.GetOpId(), assigned); sealed && !place.Unsettled {
+	if place.Unsettled = now.Assignment.GetSeal() && !p.turns.isSealed(g, now.Assignment.GetOpId()); sealed && !place.Unsettled {
 		g.wake(func(other *Pace) bool { return other != p })
 	}
 	place.Instant = g.instant[p.id()].GUID

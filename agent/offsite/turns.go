@@ -57,6 +57,10 @@ type group struct {
 	instant instant
 	file    string
 	saving  bool
+	// missingSince is when the source began to announce only some members, or zero.
+	missingSince time.Time
+	// sealedBy is the forced promotion for which all members were sealed.
+	sealedBy string
 }
 
 // goal is a head of the source. It is zero if the source has announced none.
@@ -111,7 +115,7 @@ func (t *Turns) leave(p *Pace) {
 	}
 	delete(g.behind, p)
 	p.group, p.goal, p.due, p.underWay, p.reached = nil, goal{}, false, false, 0
-	p.pulledIn, p.finishedIn = 0, 0
+	p.pulledIn, p.finishedIn, p.Sealed = 0, 0, false
 	g.stale, g.ended = true, true
 	for other := range g.members { // any one can begin the next turn
 		other.Wake()

@@ -38,7 +38,7 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
 		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: retention.KeepsHistory(a.GetKeep()), Renewals: w.key.renewals, InPlace: w.s.inPlace(),
-		Volume: f.ds.Volume, OneInstant: a.GetOneInstant(), WholeRounds: a.GetWholeRounds(),
+		Volume: f.ds.Volume, OneInstant: a.GetOneInstant(), WholeRounds: !a.GetIdleInstants(),
 	}
 	if t.OneInstant && a.GetTree() != nil {
 		t.Root = cmp.Or(a.GetContainer(), t.Dataset)

@@ -70,7 +70,8 @@ func (w *Worker) next() action {
 	pace := w.cfg.Pace
 	if w.s.rest, w.s.until = 0, 0; pace == nil || w.s.a.GetOffsite() == nil && !w.s.followsInstants() {
 		w.leaveTurns()
-		if w.s.instant = (instant{}); pace != nil && w.s.a.GetTree() != nil {
+		isCopy := w.s.following() || w.s.a.GetSeal() // it needs its instant again if a promotion with Consent.newest is cancelled
+		if w.s.instant = (instant{}); pace != nil && w.s.a.GetTree() != nil && !isCopy {
 			pace.Forget(w.s.a)
 		}
 		return w.afterParents(step(&w.s))

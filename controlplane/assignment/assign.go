@@ -188,7 +188,7 @@ func (f *facts) fillGroup(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	a.GroupId, a.MemberName, a.Tree, a.NoQuota = f.share.GetGroupId(), f.share.GetMemberName(), f.share.GetTree(), true
 	a.Container, a.WantedDataset, a.SetAside, a.Stays = r.GetContainer(), r.GetWantedDataset(), r.GetReplaced(), raftfsm.Stays(f.share)
 	a.OneInstant = f.view.OneInstant(f.share) && !raftfsm.Recovering(f.share) && !raftfsm.IsOffsite(r)
-	a.WholeRounds = a.GetOneInstant() && f.view.NeedsWholeRounds(f.share)
+	a.IdleInstants = a.GetOneInstant() && !f.view.NeedsWholeRounds(f.share)
 	if !raftfsm.IsMember(f.share) {
 		a.GroupReverting = f.view.GroupReverts(f.share)
 		return

@@ -17,6 +17,8 @@ import (
 const (
 	// departurePatience is how long a destroyed member stays for copies that are behind. One that receives gets the RPO.
 	departurePatience = 2 * time.Minute
+	// adoptionTime is how long the datasets that a new tree has already may take to become members.
+	adoptionTime = 2 * time.Minute
 	// maxOffInstant limits LossReport.members_off_instant.
 	maxOffInstant = 20
 	// A revert to the instant takes about levelTime for each level of the tree, and memberTime for each dataset.
@@ -187,13 +189,18 @@ func (r *round) unrenamed(group *shareFacts, root *tarnv1.Replica) *tarnv1.Share
 }
 
 // leavesOut reports whether an automatic failover to root goes on although the copy of the member m is not complete.
-// Another copy of m that is complete ends that.
+// That is for a member that is mended or has joined late, and not for the first transfer of a tree.
 func (r *round) leavesOut(group *shareFacts, m *tarnv1.Share, root *tarnv1.Replica) bool {
 	hasInstant := r.canKeepInstant(group, root) && group.report(root.GetId()).GetAtInstant()
 	if !hasInstant || !r.isFilling(m, root) {
 		return false
 	}
-	return raftfsm.HasData(r.view.Beside(m, root)) || r.view.PresentCopy(m) == nil
+	rep, joined := r.view.Beside(m, root), m.GetCreatedAt().AsTime()
+	isLate := joined.After(root.GetLaunchedAt().AsTime()) && joined.After(group.GetCreatedAt().AsTime().Add(adoptionTime))
+	if raftfsm.HasData(rep) {
+		return isLate || rep.GetDamagedGuid() != 0
+	}
+	return isLate && r.view.PresentCopy(m) == nil
 }
 
 // stillFilling are the flaws that a copy has until it has caught up for the first time.

@@ -132,6 +132,27 @@ func TestNewMemberEndsNoAutomaticFailover(t *testing.T) {
 	`)
 }
 
+func TestFirstTransferOfATreeGetsNoAutomaticFailover(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2, FirstCopy: 90 * time.Second}, `
+		0s tree a s1 s2 auto
+		130s off s1
+		90s boot s1
+		60s expect-server a s1
+	`)
+}
+
+func TestPersonAsksForTheNewestStates(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		25s slow-member a/m 3m
+		2m off s1
+		15s force-newest a s2
+		40s expect-server a s2
+		0s expect-nothing-aside s2
+	`)
+}
+
 func TestTreeOfAnOwnerThatWaitsIsMountedByAGuest(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s tree a s1 s2 manual

@@ -27,6 +27,8 @@ var treeEvents = []event{
 	{"tree-with-closed-member", 0, nil, (*world).createTreeWithClosedMember},
 	{"zfs-exclude", 0, nil, (*world).zfsExclude},
 	{"no-instant", 0, nil, (*world).giveInstantsUp},
+	{"force-newest", 0, nil, (*world).forceNewest},
+	{"expect-nothing-aside", 0, nil, (*world).expectNothingAside},
 	{"expect-new-writes", 0, nil, (*world).expectNewWrites},
 	{"tree-again", 0, nil, (*world).replicateTreeAgain},
 	{"backup", 0, nil, (*world).createBackup},
@@ -35,6 +37,26 @@ var treeEvents = []event{
 
 func (w *world) giveInstantsUp(args []string) error {
 	return w.setSpecs(args[0], map[string]string{"tarn:one_instant": "false"})
+}
+
+// forceNewest is force with --newest, for an owner that is off.
+func (w *world) forceNewest(args []string) error {
+	consent := &tarnv1.Consent{Reason: "simulation", Newest: true}
+	req := &tarnv1.PromoteReplicaRequest{Id: w.replicaNamed(args).GetId(), OpId: uuid.NewString(), Force: true, Consent: consent, AttestHostIsDown: true}
+	w.oracle.forecasts[req.GetOpId()] = forecast{noInstant: true}
+	_, err := ask(w, w.api.Replicas.PromoteReplica, req)
+	return err
+}
+
+// expectNothingAside takes a host, which must have no divergent copy.
+func (w *world) expectNothingAside(args []string) error {
+	all, err := w.machine(args[0]).host.pool.Load().Datasets(w.t.Context(), poolName)
+	for _, d := range all {
+		if strings.Contains(d.Name, "/.divergent/") {
+			w.t.Errorf("%s has %s", args[0], d.Name)
+		}
+	}
+	return err
 }
 
 // expectNewWrites takes a dataset and a host, which must have a snapshot of it from the last seconds.

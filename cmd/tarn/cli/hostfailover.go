@@ -189,6 +189,9 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 	}
 	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; writes accepted since the last contact are lost as well.\n",
 		len(p.going), command.Plural(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
+	if slices.ContainsFunc(p.lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return s.GetLoss().GetOneInstant() }) {
+		fmt.Fprintln(a.stderr, "The slowest member of a tree decides its instant. With --newest each member goes on from its own newest state instead.")
+	}
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
 
