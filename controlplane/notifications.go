@@ -15,8 +15,10 @@ import (
 )
 
 func (n *Node) notifyConfig() notify.Config {
+	sender := notify.Sender{RootMail: notify.RootMail{Socket: n.cfg.MailSocket, Program: notify.Sendmail}}
 	return notify.Config{
-		Cluster: n.services.ClusterID, Node: n.services.NodeName, View: n.fsm.View, Send: notify.Sender{}.Send, Logger: n.log,
+		Cluster: n.services.ClusterID, Node: n.services.NodeName, View: n.fsm.View, Send: sender.Send, Logger: n.log,
+		TellsRoot: n.cfg.MailSocket != "",
 		// Within twice the TTL, a new leader has either heard from a host or declared it down.
 		Hold: cmp.Or(n.cfg.NotifyAfter, max(30*time.Second, 2*n.cfg.Hosts.TTL)),
 	}

@@ -97,7 +97,7 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	if Mirrored(share) {
 		slices.SortStableFunc(out.ExportLocations, preferredFirst)
 	}
-	out.HasReplicas, out.AccessRulesStatus = states >= 2, rules
+	out.HasReplicas, out.AccessRulesStatus, out.KeepsDataset = states >= 2, rules, s.KeepsDataset(share)
 	return out
 }
 

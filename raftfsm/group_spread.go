@@ -46,6 +46,9 @@ func (s *state) addressee(args proto.Message) (share *tarnv1.Share, replica *tar
 // records that the command named, as they were before it. One refusal refuses the whole command.
 func (tx *txn) spread(group *tarnv1.Share, r *tarnv1.Replica, args proto.Message) *Error {
 	members := tx.s.MembersOf(group)
+	if c, ok := args.(*raftv1.DeleteShare); ok && c.GetForce() && tx.s.KeepsDataset(group) { // it overtakes a deletion that waits
+		members = slices.Collect(tx.s.AllMembers(group.GetId()))
+	}
 	if err := tx.spreadToGroup(group, members, args); err != nil {
 		return err
 	}
@@ -126,7 +129,7 @@ func (tx *txn) spreadTo(m, group *tarnv1.Share, r *tarnv1.Replica, args proto.Me
 			_, err = tx.deleteSnapshot(&raftv1.DeleteSnapshot{Id: snap.GetId(), Force: c.GetForce()})
 		}
 	case *raftv1.DeleteShare:
-		_, err = tx.deleteShare(&raftv1.DeleteShare{Id: m.GetId(), Force: c.GetForce()})
+		return tx.endShare(m, c.GetForce(), tx.s.KeepsDataset(group))
 	case *raftv1.RevertShare, *raftv1.ResetShareStatus, *raftv1.UpdateShare, *raftv1.UnmanageSnapshot:
 		if tx.s.minVersion >= Version9 {
 			return tx.spreadSince9(m, group, args)

@@ -75,7 +75,7 @@ var methods = map[Method]kinds{
 	"SoftDeleteShare":           {it, byZFS, byZFS, it, asItIs},
 	"RestoreShare":              {it, it, it, it, it},
 	"DeleteShare":               {it, byZFS, byZFS, it, it},
-	"DeleteShare force":         {it, all, it, it, it}, // and any deletion of a group that is a clone
+	"DeleteShare force":         {it, all, it, it, it}, // and any deletion of a group that is a clone, or keeps its datasets
 	"UnmanageShare":             {it, all, reach{refusal: "is a member of a group; `zfs set tarn:exclude=on DATASET` takes it out"}, noUnmanage, it},
 	"RevertShare":               {it, all, it, noRevert, neverChanged},
 	"ResetShareStatus":          {it, all, it, it, it},
@@ -192,7 +192,8 @@ func (s *state) methodOf(share *tarnv1.Share, args proto.Message) Method {
 			return "SetShareSpecs member_keys"
 		}
 	case *raftv1.DeleteShare:
-		if c.GetForce() || share.GetTree() != nil && Cloned(share) {
+		endsTree := share.GetTree() != nil && (Cloned(share) || s.KeepsDataset(share))
+		if c.GetForce() || endsTree {
 			return "DeleteShare force"
 		}
 	case *raftv1.BeginPromotion, *raftv1.Activate: // the leader's steps of a promotion

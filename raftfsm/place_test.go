@@ -42,3 +42,60 @@ func TestReplicasInPlace(t *testing.T) {
 		t.Errorf("the path is %q", s.GetPath())
 	}
 }
+
+// adoptedShare returns a cluster with the available share s, which was adopted from tank/home.
+func adoptedShare(t *testing.T, version uint32, edit func(*tarnv1.Share)) *node {
+	n := world(t)
+	n.do(&raftv1.SetCommandVersion{Version: version})
+	for _, i := range []int{1, 2} {
+		able := host(i)
+		able.Capabilities = map[string]string{InPlaceCapability: "true"}
+		n.do(&raftv1.RegisterHost{Host: able})
+	}
+	c := newShare("s", "readable")
+	c.Share.InPlace, c.Replica.ManagedFrom = true, "tank/home"
+	edit(c.GetShare())
+	n.do(c)
+	n.available("s-r1")
+	return n
+}
+
+func TestDeletionGivesOnlyADatasetInPlaceBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		version        uint32
+		inPlace, keeps bool
+		status         tarnv1.Status
+	}{
+		"in place":      {Version15, true, true, tarnv1.Status_STATUS_UNMANAGE_STARTING},
+		"managed":       {Version15, false, false, tarnv1.Status_STATUS_DELETING},
+		"in an old log": {Version14, true, false, tarnv1.Status_STATUS_DELETING},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := adoptedShare(t, c.version, func(s *tarnv1.Share) { s.InPlace = c.inPlace })
+			if got := n.f.View().ExpandShare(n.getShare("s")).GetKeepsDataset(); got != c.keeps {
+				t.Errorf("keeps_dataset is %v", got)
+			}
+			for range 2 {
+				n.do(&raftv1.DeleteShare{Id: "s"})
+				if got := n.getReplica("s-r1").GetStatus(); got != c.status {
+					t.Errorf("the owner is %v, want %v", got, c.status)
+				}
+			}
+			n.do(&raftv1.DeleteShare{Id: "s", Force: true})
+			if order, stands := n.f.View().Removal("s-r1"); !stands || order.GetGiveBack() != c.keeps {
+				t.Errorf("force leaves the order %v", order)
+			}
+		})
+	}
+}
+
+func TestAdoptedCopyDoesNotGoWithItsShare(t *testing.T) {
+	n := adoptedShare(t, Version15, func(s *tarnv1.Share) {
+		s.ExtraSpecs, s.OwnSpecKeys = map[string]string{"replication_type": "readable", "tarn:replicas": "2"}, []string{"tarn:replicas"}
+	})
+	n.do(&raftv1.CreateReplica{Replica: &tarnv1.Replica{Id: "s-r2", ShareId: "s", HostId: "h2", Pool: "tank", ManagedFrom: "tank/old"}})
+	n.available("s-r2")
+	n.refused(FailedPrecondition, "id", &raftv1.DeleteShare{Id: "s"})
+	n.do(&raftv1.DeleteReplica{Id: "s-r2"})
+	n.do(&raftv1.DeleteShare{Id: "s"})
+}

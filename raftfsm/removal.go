@@ -50,11 +50,27 @@ func (tx *txn) dropRemoval(o *tarnv1.PurgeOrder) {
 // may still be needed: a dataset that is being adopted or unmanaged does not belong to tarn, and in an
 // unsettled share any replica may have the newest data.
 func (tx *txn) orderRemoval(r *tarnv1.Replica) {
-	s, ok := tx.s.Share(r.GetShareId())
-	if !ok || tx.s.minVersion < Version7 || Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) || Unsettled(s) ||
-		tx.s.removals.len() >= maxRemovals {
-		return
+	if s, ok := tx.s.Share(r.GetShareId()); ok && tx.mayOrder(s, r) && !Unmanaging(r.GetStatus()) {
+		tx.putRemoval(tx.newRemoval(s, r))
 	}
+}
+
+// orderReturn orders the host of a force-deleted owner to give its dataset back.
+func (tx *txn) orderReturn(s *tarnv1.Share, owner *tarnv1.Replica) {
+	if tx.mayOrder(s, owner) {
+		order := tx.newRemoval(s, owner)
+		order.GiveBack = true
+		tx.putRemoval(order)
+	}
+}
+
+// mayOrder reports whether a force-deleted replica may get an order. Otherwise its dataset becomes an orphan.
+func (tx *txn) mayOrder(s *tarnv1.Share, r *tarnv1.Replica) bool {
+	hasRoom := tx.s.minVersion >= Version7 && tx.s.removals.len() < maxRemovals
+	return hasRoom && !Managing(r.GetStatus()) && !Unsettled(s)
+}
+
+func (tx *txn) newRemoval(s *tarnv1.Share, r *tarnv1.Replica) *tarnv1.PurgeOrder {
 	order := &tarnv1.PurgeOrder{
 		HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
 		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true, Dataset: r.GetDataset(), Source: IsSource(s, r),
@@ -62,7 +78,7 @@ func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 	if s.GetFencing().GetOwnerReplicaId() == r.GetId() {
 		tx.reserveAddresses(order, s)
 	}
-	tx.putRemoval(order)
+	return order
 }
 
 // reserveAddresses adds to the order for a share's owner the addresses at which its host can answer without the leader.

@@ -24,7 +24,7 @@ func (s *state) Receiver(name string) (*raftv1.ReceiverRecord, bool) {
 	return s.receivers.get(&raftv1.ReceiverRecord{Receiver: &tarnv1.Receiver{Name: name}})
 }
 
-// Outbox returns the progress of notifications; nil if there is no receiver.
+// Outbox returns the progress of notifications; nil if there is no receiver, and root has been told nothing.
 func (s *state) Outbox() *raftv1.Outbox {
 	o, _ := first(s.outbox.all())
 	return o
@@ -71,7 +71,7 @@ func (tx *txn) deleteReceiver(c *raftv1.DeleteReceiver) *Error {
 
 func (tx *txn) putOutbox(c *raftv1.Outbox) *Error {
 	switch old := tx.s.Outbox(); {
-	case old == nil || old.GetRevision() != c.GetRevision():
+	case old == nil && tx.s.minVersion < Version15, old.GetRevision() != c.GetRevision():
 		return refuseFor(cause.Changed, "revision", "the outbox has changed")
 	case proto.Size(c) > maxOutboxBytes:
 		return refuse(ResourceExhausted, "messages", "the outbox would have more than %d bytes", maxOutboxBytes)

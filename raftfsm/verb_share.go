@@ -242,6 +242,7 @@ func fullName(h *tarnv1.Host, pool string) string {
 func clearShareOutput(s *tarnv1.Share) {
 	s.Status, s.AvailabilityZone, s.Host, s.HasReplicas = 0, "", "", false
 	s.AccessRulesStatus, s.Progress, s.ExportLocations, s.ShareServerId, s.Histories = 0, "", nil, "", nil
+	s.KeepsDataset = false
 }
 
 func (tx *txn) updateShare(c *raftv1.UpdateShare) (*tarnv1.Share, *Error) {
@@ -288,30 +289,88 @@ func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
 	return next
 }
 
-// deleteShare marks the share's replicas for deletion: the only one, or those that tarn:replicas
-// maintains. The record is removed when the active replica's host has confirmed.
+// HasPersonsDataset reports whether the dataset of a share's active replica is a person's: it was adopted in place, or a
+// failover or a finished recovery has put it in the place of such a one. The source of a backup has rules of its own.
+func (s *state) HasPersonsDataset(share *tarnv1.Share) bool {
+	if IsMember(share) {
+		share, _ = s.Share(share.GetGroupId())
+	}
+	inPlace := share.GetInPlace() || share.GetTree().GetContainer()
+	isTarns := Cloned(share) || Recovering(share)
+	return inPlace && !isTarns && !IsBackup(share)
+}
+
+// KeepsDataset reports whether the deletion of a share gives its active replica's dataset back.
+func (s *state) KeepsDataset(share *tarnv1.Share) bool {
+	return s.minVersion >= Version15 && s.HasPersonsDataset(share)
+}
+
+// CheckDeletionKeeps refuses the deletion of a share while the log's version would let it destroy a person's dataset.
+// Only proposers ask, since stored logs have such deletions.
+func (v *View) CheckDeletionKeeps(share *tarnv1.Share) *Error {
+	if v.HasPersonsDataset(share) && !v.KeepsDataset(share) {
+		return refuseFor(cause.NeedsUpgrade, "id", "until all control-plane nodes are upgraded, that would destroy its dataset; "+
+			"`tarn share unmanage %s` gives it back", share.GetId())
+	}
+	return nil
+}
+
 func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
 	s, err := atRevision("share", tx.s.Share, c.GetId(), c.GetExpectedRevision())
 	if err != nil {
 		return nil, err
 	}
-	if err := tx.checkShareDeletable(s, c.GetForce()); err != nil {
+	if err := tx.endShare(s, c.GetForce(), tx.s.KeepsDataset(s)); err != nil {
 		return nil, err
-	}
-	tx.endMirror(s)
-	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		if r.GetId() != s.GetFencing().GetOwnerReplicaId() {
-			tx.condemn(r, c.GetForce())
-		}
-	}
-	if owner, ok := tx.owner(s); ok {
-		tx.condemn(owner, c.GetForce())
 	}
 	return s, nil
 }
 
-func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
+// endShare marks the share's replicas for deletion: the only one, or those that tarn:replicas maintains. With keeps the
+// active one is given back instead. The record is removed when that replica's host has confirmed.
+func (tx *txn) endShare(s *tarnv1.Share, force, keeps bool) *Error {
+	if err := tx.checkShareDeletable(s, force, keeps); err != nil {
+		return err
+	}
+	tx.endMirror(s)
+	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
+		if r.GetId() != s.GetFencing().GetOwnerReplicaId() {
+			tx.condemn(r, force)
+		}
+	}
+	owner, ok := tx.owner(s)
+	isPersons := keeps && owner.GetContainer() == "" // a container's dataset is an empty one of tarn's
+	switch {
+	case !ok:
+	case !isPersons || hostDestroys(owner.GetStatus()):
+		tx.condemn(owner, force)
+	case force:
+		tx.orderReturn(s, owner)
+		tx.removeReplica(owner)
+	default:
+		tx.markUnmanaging(owner)
+	}
+	return nil
+}
+
+// checkNoAdoptedCopy refuses to delete with its share a copy whose dataset tarn has not created, such as a former owner's.
+func (tx *txn) checkNoAdoptedCopy(s *tarnv1.Share) *Error {
+	for r := range tx.s.replicasOf(s.GetId()) {
+		if isCopy := r.GetId() != s.GetFencing().GetOwnerReplicaId(); isCopy && r.GetManagedFrom() != "" && !IsGoing(r) {
+			return refuseFor(cause.HasReplicas, "id", "replica %s is a dataset that tarn has adopted; delete or unmanage it first", r.GetId())
+		}
+	}
+	return nil
+}
+
+func (tx *txn) checkShareDeletable(s *tarnv1.Share, force, keeps bool) *Error {
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
+		return err
+	}
+	if owner, _ := tx.owner(s); keeps && Unmanaging(owner.GetStatus()) { // the request is repeated
+		return nil
+	}
+	if err := tx.checkNoAdoptedCopy(s); keeps && err != nil {
 		return err
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) && !(force && Mirrored(s)) {
@@ -326,10 +385,11 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 	if s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
 		return refuseFor(cause.PromotionRunning, "id", "a promotion of the share is running; wait or cancel it first")
 	}
-	if st := tx.s.ShareStatus(s); !force && (Managing(st) || Unmanaging(st)) {
+	switch st := tx.s.ShareStatus(s); {
+	case force, keeps && Managing(st):
+	case Managing(st) || Unmanaging(st):
 		return refuseFor(cause.WouldLoseData, "status", "share is %s; unmanage it instead: deleting it would destroy the dataset", statusWord(st))
-	}
-	if st := tx.s.ShareStatus(s); !force && !deletable(st) {
+	case !deletable(st):
 		return refuseFor(cause.OfStatus(st), "status", "share is %s; wait until it is available, or force the deletion", statusWord(st))
 	}
 	return nil

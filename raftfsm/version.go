@@ -60,6 +60,7 @@ const (
 	// It adds comparisons of copies, and tarn:verify. A member inherits from the member above it, and gets back the settings
 	// that its dataset has recorded. A restored share loses the rights that its datasets know to have ended.
 	// A group fails over to one instant by default.
+	// The deletion of a share in place gives its dataset back. There is an outbox without a receiver.
 	Version15 = 15
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version15

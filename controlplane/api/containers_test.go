@@ -1,14 +1,12 @@
 package api_test
 
 import (
-	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/google/uuid"
 
-	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -46,30 +44,16 @@ func TestRevertIsRefusedBesideAContainer(t *testing.T) {
 
 func TestDeletionInPlaceIsRefusedBesideAContainer(t *testing.T) {
 	t.Parallel()
-	s := newServer(t)
-	op, host, ctx := s.Operator(), uuid.NewString(), t.Context()
-	agent, record := s.agentOf(host), apitest.HostRecord(host, "one", "az1")
-	s.AddShareType(op, "gold")
-	_, err := agent.Register(ctx, &tarnv1.RegisterRequest{Host: record})
-	share, refused := op.Shares.ManageShare(ctx, &tarnv1.ManageShareRequest{
-		Dataset: "tank/x", Host: "one", ShareType: "gold", InPlace: true, Path: "/tank/x", SizeGib: 1,
-	})
-	if err := errors.Join(err, refused); err != nil {
-		t.Fatal(err)
-	}
-	s.MakeAvailable(share.GetId())
-	mounted := &tarnv1.ReplicaReport{ReplicaId: s.FSM.View().ReplicasOfShare(share.GetId())[0].GetId(), ShareId: share.GetId(), Mountpoint: "/tank/x"}
-	if _, err := agent.Report(ctx, &tarnv1.ReportRequest{HostId: host, SessionId: "first", Sequence: 1, Full: true, Replicas: []*tarnv1.ReplicaReport{mounted}}); err != nil {
-		t.Fatal(err)
-	}
-	s.reporting(host, agent, func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer {
-		return &tarnv1.InquiryAnswer{Answer: &tarnv1.InquiryAnswer_Containers{Containers: &tarnv1.ContainersAnswer{Unbound: []string{"box.service"}}}}
-	}, mounted)
-
-	if _, err := op.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: share.GetId()}); err == nil || !strings.Contains(err.Error(), "box.service") {
+	p := newPairInPlace(t)
+	p.unbound.Store(&[]string{"box.service"})
+	op, ctx := p.Operator(), t.Context()
+	if _, err := op.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: p.copyID}); err == nil || !strings.Contains(err.Error(), "box.service") {
 		t.Errorf("a deletion gets %v", err)
 	}
-	if _, err := op.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: share.GetId(), Force: true}); err != nil {
+	if _, err := op.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: p.copyID, Force: true}); err != nil {
 		t.Errorf("a forced deletion gets %v", err)
+	}
+	if _, err := op.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: p.shareID}); err != nil {
+		t.Errorf("the deletion of the share, whose dataset stays mounted, gets %v", err)
 	}
 }

@@ -379,11 +379,11 @@ func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKee
 
 // DeleteReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) DeleteReplica(ctx context.Context, req *tarnv1.DeleteReplicaRequest) (*tarnv1.Empty, error) {
-	who, containers := gate.From(ctx), containerCheck{core: s.core, patience: deletionPatience}
+	who, checks := gate.From(ctx), copyCheck{containerCheck: containerCheck{core: s.core, patience: deletionPatience}}
 	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		r, err := who.Replica(v, req.GetId())
 		if err == nil && !req.GetForce() && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
-			err = containers.beforeDeletion(ctx, v, r)
+			err = checks.check(ctx, v, r)
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
 			Id: req.GetId(), ExpectedRevision: req.GetRevision(), Force: req.GetForce(),

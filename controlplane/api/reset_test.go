@@ -3,6 +3,7 @@ package api_test
 import (
 	"testing"
 
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -25,9 +26,7 @@ func TestResetDestroysNothing(t *testing.T) {
 			t.Errorf("its host would be told %s", stored.GetStatus())
 		}
 	}
-	if _, err := op.Replicas.DeleteReplica(t.Context(), &tarnv1.DeleteReplicaRequest{Id: r.GetId()}); err != nil {
-		t.Fatal(err)
-	}
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{Id: r.GetId()}}})
 	for range 2 {
 		if _, err := op.Replicas.ResetReplicaStatus(t.Context(), &tarnv1.ResetStatusRequest{Id: r.GetId(), Status: to}); err != nil {
 			t.Errorf("a deletion that hangs: %v", err)

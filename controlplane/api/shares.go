@@ -242,20 +242,6 @@ func (s *shares) UnsetShareMetadata(ctx context.Context, req *tarnv1.UnsetMetada
 	return s.update(ctx, req.GetId(), &raftv1.UpdateShare{Id: req.GetId(), UnsetMetadata: req.GetKeys()})
 }
 
-// DeleteShare implements tarnv1connect.ShareServiceHandler.
-func (s *shares) DeleteShare(ctx context.Context, req *tarnv1.DeleteShareRequest) (*tarnv1.Empty, error) {
-	who, containers := gate.From(ctx), containerCheck{core: s.core, patience: deletionPatience}
-	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		share, err := who.Share(v, req.GetId())
-		if owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok && !req.GetForce() && v.CheckMethod("DeleteShare", "id", share) == nil {
-			err = containers.beforeDeletion(ctx, v, owner)
-		}
-		return &raftv1.Command{Verb: &raftv1.Command_DeleteShare{DeleteShare: &raftv1.DeleteShare{
-			Id: req.GetId(), ExpectedRevision: req.GetRevision(), Force: req.GetForce(),
-		}}}, err
-	}))
-}
-
 // SoftDeleteShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) SoftDeleteShare(ctx context.Context, req *tarnv1.SoftDeleteShareRequest) (*tarnv1.Share, error) {
 	who := gate.From(ctx)

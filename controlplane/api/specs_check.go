@@ -46,6 +46,11 @@ func (p *specsPlan) preview(v *raftfsm.View, share *tarnv1.Share, specs map[stri
 			return nil, gate.Refused(cause.NoPlace, "extra_specs."+key, "%s", why)
 		}
 	}
+	// Otherwise the refusal would be of its history, which it would give up in vain.
+	if specs[extraspec.ReplicationTypeKey] == "writable" && share.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
+		return nil, gate.Refused(cause.Unsupported, "extra_specs."+extraspec.ReplicationTypeKey,
+			"a share is writable on all its replicas from its creation on or never; make a new share and copy the files")
+	}
 	if _, err := applySpecs(p.verb.GetPromise(), specs, own); err != nil {
 		return nil, err
 	}

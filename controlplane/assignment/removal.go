@@ -1,11 +1,12 @@
 package assignment
 
 import (
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
-// removals returns the assignments that order a host to destroy the data of replicas that are no
+// removals returns the assignments that order a host to destroy or give back the data of replicas that are no
 // longer in the state. It never includes a replica that is in the state.
 func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 	var out []*tarnv1.Assignment
@@ -20,6 +21,11 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 		})
 		if o.GetKeepUnsent() && !raftfsm.Mirrored(share) {
 			out[len(out)-1].Lineage = share.GetFencing().GetLineage()
+		}
+		if o.GetGiveBack() {
+			a := out[len(out)-1]
+			a.Role, a.KeepUnsent = tarnv1.Role_ROLE_RELEASING, false
+			a.Keep = extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}) // its policy went with the share
 		}
 		if o.GetSource() {
 			out[len(out)-1].Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE

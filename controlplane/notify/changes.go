@@ -75,7 +75,7 @@ func compare(v *raftfsm.View, announced, present []*tarnv1.Problem) (c changes) 
 	current := map[topic]bool{}
 	for _, p := range own {
 		many := topic{kind: p.GetKind()}
-		entry := &tarnv1.Problem{Kind: p.GetKind(), Resource: shortResource(p.GetResource())}
+		entry := &tarnv1.Problem{Kind: p.GetKind(), Severity: p.GetSeverity(), Resource: shortResource(p.GetResource())}
 		if counts[p.GetKind()] > maxTracked {
 			entry.Resource = nil
 		} else if p.GetKind() == noLeader {

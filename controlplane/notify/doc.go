@@ -9,5 +9,7 @@
 // The leader's notifier (Lead) has its outbox in the Raft log. Every node runs a second one
 // (WatchLeader) for the problem that cannot be written to the log, NO_LEADER; its outbox is a file.
 //
+// Without a receiver, both tell root of critical problems, by the machine's own mail (RootMail).
+//
 // No error of this package contains a secret, or text from a receiver's response, which might repeat one.
 package notify

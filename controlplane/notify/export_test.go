@@ -13,3 +13,6 @@ func MessageAbout(p *tarnv1.Problem) *tarnv1.Notification {
 }
 
 var ErrPartial = errPartial
+
+// Root is the receiver of a cluster that has none.
+var Root = root

@@ -18,7 +18,7 @@ import (
 
 // WatchLeader runs a node's own notifier until ctx ends. cfg.Problems returns only NO_LEADER, and led
 // reports whether the node knows a leader. The outbox is the file at path, which exists only while there
-// are receivers.
+// are receivers, or root has been told something.
 func WatchLeader(ctx context.Context, cfg Config, path string, led func() bool) error {
 	f := &outboxFile{path: path, led: led, hold: cfg.Hold, leaderless: time.Now(), log: cfg.Logger, content: &raftv1.NodeOutbox{}}
 	data, err := os.ReadFile(path)
@@ -29,7 +29,11 @@ func WatchLeader(ctx context.Context, cfg Config, path string, led func() bool) 
 		cfg.Logger.Warn("this node's copy of the receivers cannot be read, and is made anew", "file", path, "err", err)
 		f.content.Reset()
 	}
-	return (&notifier{Config: cfg, load: f.load, save: f.save}).run(ctx)
+	load := func(v *raftfsm.View) ([]*raftv1.ReceiverRecord, *raftv1.Outbox) {
+		receivers, outbox := f.load(v)
+		return cfg.orRoot(receivers), outbox
+	}
+	return (&notifier{Config: cfg, load: load, save: f.save}).run(ctx)
 }
 
 // outboxFile is a node's outbox, with a copy of the receivers. A node that starts without a leader needs
@@ -53,7 +57,9 @@ func (f *outboxFile) load(v *raftfsm.View) ([]*raftv1.ReceiverRecord, *raftv1.Ou
 	// After a restore the index may stay below the copy's. A node that has had time to catch up with its
 	// leader ignores it.
 	if !same && (v.Index() >= c.GetIndex() || time.Since(f.leaderless) >= f.hold) {
-		c.Receivers, c.Index = v.Receivers(), v.Index()
+		if c.Receivers, c.Index = v.Receivers(), v.Index(); len(c.GetReceivers()) == 0 {
+			c.Outbox = nil
+		}
 		f.write()
 	}
 	if c.Outbox == nil {
@@ -72,7 +78,7 @@ func (f *outboxFile) save(_ context.Context, o *raftv1.Outbox) error {
 func (f *outboxFile) write() {
 	data, err := proto.Marshal(f.content)
 	switch {
-	case len(f.content.GetReceivers()) == 0:
+	case len(f.content.GetReceivers()) == 0 && f.content.GetOutbox() == nil:
 		f.content.Reset()
 		err = os.RemoveAll(f.path)
 	case err == nil:

@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/display"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -22,7 +24,7 @@ const (
 	looksPerHold = 6
 )
 
-// Config holds the dependencies of a notifier. All fields are required.
+// Config holds the dependencies of a notifier. All fields but TellsRoot are required.
 type Config struct {
 	// Cluster and Node are the names with which messages are signed.
 	Cluster, Node string
@@ -35,11 +37,26 @@ type Config struct {
 	// Send is Sender.Send.
 	Send   func(context.Context, *raftv1.ReceiverRecord, *tarnv1.Notification) error
 	Logger *slog.Logger
+	// TellsRoot announces critical problems to root while there is no receiver.
+	TellsRoot bool
+}
+
+// orRoot returns the receivers, or root in place of none.
+func (c Config) orRoot(receivers []*raftv1.ReceiverRecord) []*raftv1.ReceiverRecord {
+	if len(receivers) == 0 && c.TellsRoot {
+		return []*raftv1.ReceiverRecord{root}
+	}
+	return receivers
 }
 
 // Lead runs the leader's notifier until ctx ends. commit writes the outbox to the Raft log.
 func Lead(ctx context.Context, cfg Config, commit func(context.Context, *raftv1.Outbox) error) error {
-	load := func(v *raftfsm.View) ([]*raftv1.ReceiverRecord, *raftv1.Outbox) { return v.Receivers(), v.Outbox() }
+	load := func(v *raftfsm.View) ([]*raftv1.ReceiverRecord, *raftv1.Outbox) {
+		if v.CommandVersion() < raftfsm.Version15 { // the log would refuse root's outbox
+			return v.Receivers(), v.Outbox()
+		}
+		return cfg.orRoot(v.Receivers()), cmp.Or(v.Outbox(), &raftv1.Outbox{})
+	}
 	return (&notifier{Config: cfg, leads: true, load: load, save: commit}).run(ctx)
 }
 
@@ -130,8 +147,12 @@ func (n *notifier) look(ctx context.Context, v *raftfsm.View, receivers []*raftv
 		n.differs = nil
 		return
 	}
+	onlyCritical := slices.Contains(readers, root)
+	if onlyCritical {
+		present = slices.DeleteFunc(present, func(p *tarnv1.Problem) bool { return !isCritical(p) })
+	}
 	c := compare(v, o.GetAnnounced(), present)
-	if n.leads {
+	if n.leads && !onlyCritical {
 		c.addFailovers(v, o.GetAuditSeq())
 	}
 	remind := settled && len(c.lasting) > 0 && time.Since(o.GetWrittenAt().AsTime()) >= remindEvery
@@ -139,6 +160,7 @@ func (n *notifier) look(ctx context.Context, v *raftfsm.View, receivers []*raftv
 		m := c.message(n.Cluster, n.Node)
 		o.Announced, o.AuditSeq, o.WrittenAt = c.announced, v.AuditHead().GetSeq(), m.GetCreatedAt()
 		enqueue(o, m, readers)
+		n.logCritical(m)
 		return
 	}
 	if settled && c.split && len(c.differing) == 0 {
@@ -148,6 +170,20 @@ func (n *notifier) look(ctx context.Context, v *raftfsm.View, receivers []*raftv
 	newcomers := slices.DeleteFunc(readers, func(r *raftv1.ReceiverRecord) bool { return DeliveryTo(o, r.GetReceiver().GetId()) != nil })
 	if settled && len(newcomers) > 0 && len(c.lasting) > 0 {
 		enqueue(o, changes{lasting: c.lasting, consequences: c.consequences}.message(n.Cluster, n.Node), newcomers)
+	}
+}
+
+// logCritical logs the critical problems that a message announces, and their ends.
+func (n *notifier) logCritical(m *tarnv1.Notification) {
+	for _, p := range m.GetBegan() {
+		if isCritical(p) {
+			n.Logger.Error("critical problem", "kind", kindName(p), "problem", p.GetText(), "next", display.Command(p))
+		}
+	}
+	for _, p := range m.GetEnded() {
+		if isCritical(p) {
+			n.Logger.Error("critical problem is over", "kind", kindName(p), "problem", label(p))
+		}
 	}
 }
 

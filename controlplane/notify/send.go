@@ -29,16 +29,22 @@ var errPartial = errors.New("the mail has reached some recipients")
 var errSilent = errors.New("no answer in time")
 
 // Sender delivers messages. The zero value trusts the system's certificate authorities.
-type Sender struct{ Roots *x509.CertPool }
+type Sender struct {
+	Roots    *x509.CertPool
+	RootMail RootMail
+}
 
 // Send makes one attempt to deliver m. A heartbeat receiver is called without it.
 func (s Sender) Send(ctx context.Context, r *raftv1.ReceiverRecord, m *tarnv1.Notification) error {
+	ctx, cancel := context.WithTimeout(ctx, sendTime)
+	defer cancel()
+	if r == root {
+		return s.RootMail.send(ctx, m)
+	}
 	to, err := ParseURL(r.GetUrl())
 	if err != nil {
 		return fmt.Errorf("its URL %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, sendTime)
-	defer cancel()
 	if to.Kind == kindMail {
 		return s.sendMail(ctx, to, m)
 	}

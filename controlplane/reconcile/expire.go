@@ -22,6 +22,9 @@ func (r *round) expire(s *shareFacts) {
 	if end := s.GetScheduledToBeDeletedAt(); end == nil || r.now.Before(end.AsTime().Add(expireWait)) || r.obs.Now.Sub(r.obs.Since) < steadyClock {
 		return
 	}
+	if r.view.CheckDeletionKeeps(s.Share) != nil {
+		return
+	}
 	for _, snap := range s.snapshots {
 		if !snap.GetDeleting() {
 			r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteSnapshot{DeleteSnapshot: &raftv1.DeleteSnapshot{Id: snap.GetId()}}})

@@ -32,8 +32,11 @@ func (r *round) finishPurges() {
 // whose host keeps the data because they may be the only copy; those data become an orphan.
 func (r *round) finishRemovals() {
 	for o := range r.view.Removals() {
-		seen := r.obs.Report(o.GetReplicaId())
-		if seen == nil || seen.Stale || seen.HostID != o.GetHostId() || seen.Report.GetObservedRole() != tarnv1.Role_ROLE_DELETING {
+		seen, ordered := r.obs.Report(o.GetReplicaId()), tarnv1.Role_ROLE_DELETING
+		if o.GetGiveBack() {
+			ordered = tarnv1.Role_ROLE_RELEASING
+		}
+		if seen == nil || seen.Stale || seen.HostID != o.GetHostId() || seen.Report.GetObservedRole() != ordered {
 			continue
 		}
 		if seen.Report.GetGone() || o.GetKeepUnsent() && keepsUnsent(seen.Report) {

@@ -21,9 +21,6 @@ import (
 // NoCopy is the value of ReplicateDatasetRequest.copy that uses no existing dataset.
 const NoCopy = "none"
 
-// defaultKeep is the retention policy of a new share, unless the request or the share type sets one.
-const defaultKeep = "15m:all,2h:5m,48h:1h,30d:1d"
-
 // replication is the state of one ReplicateDataset call.
 type replication struct {
 	api *client.Client
@@ -283,7 +280,7 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 
 // policy returns the retention policy of a new share whose type has the given extra specs.
 func (r *replication) policy(specs map[string]string) string {
-	return cmp.Or(r.req.GetKeep(), specs[extraspec.KeepKey], defaultKeep)
+	return cmp.Or(r.req.GetKeep(), specs[extraspec.KeepKey], extraspec.DefaultKeep)
 }
 
 // ownSpecs returns the extra specs with which a new share of such a type has its history and its access from the start.

@@ -105,5 +105,5 @@ func typeSpecs(name string) map[string]string {
 	if name == BackupType { // its clones use the key of their copy
 		specs[extraspec.BackupKey], specs[extraspec.FromSnapshotKey] = "on", "true"
 	}
-	return specs
+	return extraspec.WithHistory(specs)
 }

@@ -106,10 +106,16 @@ func (l Log) New(w io.Writer) *slog.Logger {
 		level = slog.LevelInfo
 	}
 	options := &slog.HandlerOptions{Level: level}
-	if l.Format == "json" {
-		return slog.New(slog.NewJSONHandler(w, options))
+	handler := func(w io.Writer) slog.Handler {
+		if l.Format == "json" {
+			return slog.NewJSONHandler(w, options)
+		}
+		return slog.NewTextHandler(w, options)
 	}
-	return slog.New(slog.NewTextHandler(w, options))
+	if isJournal(w) {
+		return slog.New(journalHandler{handler(w), handler(errPriority{w})})
+	}
+	return slog.New(handler(w))
 }
 
 // TagRule describes the texts that IsTag accepts, for error messages.

@@ -257,7 +257,7 @@ func PromotionStep(kind tarnv1.PromotionStepKind) string {
 
 // LostSource returns the steps that end the backup with this id after the loss of its source.
 func LostSource(id string) string {
-	return "first get its data with `tarn recover " + id + " --from HOST`. Then delete or unmanage its copies, and run `tarn share delete " + id + " --force`"
+	return "first get its data with `tarn recover " + id + " --from HOST`. Then unmanage its copies, or delete them with --force, and run `tarn share delete " + id + " --force`"
 }
 
 // Some lists names. Of more than five it has the first three and the last.

@@ -63,7 +63,7 @@ func (s *site) twoServers() (s1, s2 *server) {
 	s1.refuses("tarn setup --pool tnak", "zpool import tnak")
 	s1.refuses("tarn setup --pool tank --writable --dry-run", "zfs-fuse has no extended attributes")
 	s.says(s1.sh("tarn setup --pool tank --dry-run; test -z \"$(find /etc/tarn /var/lib/tarn -mindepth 1)\""), "would write /etc/tarn/agent.toml")
-	s.says(s1.types("tarn setup --pool tank"), "No notification is set up yet")
+	s.says(s1.types("tarn setup --pool tank"), "only to the journal")
 	s2.refuses("tarn setup --pool tank --join "+s.token[:len(s.token)-1], "not a whole token")
 	s2.refuses("tarn setup --pool tank --name s1 --join "+s.token, "has a host s1 already")
 	s2.types("tarn setup --join TOKEN --pool tank")

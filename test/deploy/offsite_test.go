@@ -122,7 +122,9 @@ func (s *site) attack(s1, box *server) (good string) {
 	s1.sh(`tarn replica set home/box --keep none; echo spoilt >/tank/home/file; tarn replica resync home/box --wait
 		for name in second large third; do tarn snapshot delete $name --wait; done`)
 	s1.until("tarn share history home 2>&1 | grep 'the end of the rule \"1825d:30d\"'")
-	s1.sh("tarn replica delete home/box --wait; tarn share delete home --wait; tarn replica unmanage users/box --wait")
+	s.says(s1.sh("tarn replica delete home/box --wait; tarn share delete home --wait 2>&1"), "`zfs destroy -r tank/home`")
+	s1.until("zfs destroy -r tank/home")
+	s1.sh("tarn replica unmanage users/box --wait")
 	s1.until("test $(tarn host orphans list | grep -c box) -ge 4")
 	s1.sh("for id in $(tarn -q host orphans list); do tarn host orphans purge $id --reason attack --yes; done")
 	box.until("test $(tarn offsite list 2>&1 | grep -c 'the deletion of the copy') = 5 && grep 'ordered the off-site host to destroy' /var/told")
@@ -207,6 +209,7 @@ func secondPool(s *site) {
 	s1.sh("tarn replicate -r tank/users --to s1#usb")
 	s1.until("tarn check")
 	s1.sh("tarn recover photos --from s1#usb; grep photos /tank/photos-recovered/file; tarn share delete photos-recovered --yes --wait")
+	s1.until("zfs destroy -r tank/photos-recovered")
 	s.destroyedMemberBack(s1)
 	s1.refuses("tarn pool eject tank", "active replica")
 
@@ -246,6 +249,7 @@ func (s *site) destroyedMemberBack(s1 *server) {
 	s1.until("tarn replica divergent list --all | grep usb")
 	s1.sh("tarn recover users/gone --from s1#usb --into tank/back; grep gone /tank/back/file; touch /tank/back/new")
 	s1.sh("tarn replica create back --to s1#usb --wait; tarn replica delete back/s1#usb --yes --wait; tarn share delete back --yes --wait")
+	s1.until("zfs destroy -r tank/back")
 	s1.sh("for id in $(tarn -q replica divergent list --all); do tarn replica divergent purge $id --reason saved --yes; done")
 	s1.until("tarn check")
 }

@@ -175,7 +175,11 @@ func checkUnits(t *testing.T, dir, prefix string) {
 	}
 	for _, unit := range units {
 		text := run(t, "cat", unit)
-		for _, want := range []string{"\nExecStart=" + prefix + "/bin/tarn ", "\nDocumentation=file://" + prefix + "/share/doc/tarn/"} {
+		program := "\nExecStart=" + prefix + "/bin/tarn "
+		if filepath.Base(unit) == "tarn-mail@.service" {
+			program = "/usr/sbin/sendmail "
+		}
+		for _, want := range []string{program, "\nDocumentation=file://" + prefix + "/share/doc/tarn/"} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%s lacks %q", unit, want)
 			}

@@ -62,6 +62,7 @@ func (v *server) soakRound(n int) {
 	until("tarn group show t | grep 't/NAME .*in_sync'")
 	sh("tarn snapshot create t --name NAME --wait; tarn snapshot delete NAME --yes --wait; zfs set tarn:exclude=on tank/t/NAME")
 	sh("tarn replica delete NAME/s2 --yes --wait; tarn share delete NAME --yes --wait")
+	until("zfs destroy -r tank/NAME")
 	until("! tarn share show t/NAME && zfs destroy -r tank/t/NAME")
 	until("tarn replica divergent list t | grep NAME")
 	sh("tarn replica divergent purge t --reason soak --yes --wait")

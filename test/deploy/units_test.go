@@ -14,6 +14,7 @@ import (
 var exposure = map[string]int{
 	"tarn-controlplane.service": 14, "tarn-backup.service": 14, "tarn-agent.service": 18, "tarn-helper.service": 48, "tarn-deadman.service": 48,
 	"tarn-cover.service": 48,
+	"tarn-mail@.service": 68, // it runs only the machine's sendmail, which needs what it has under cron
 }
 
 // judgeUnits lets systemd read the installed units, and holds each to its exposure.

@@ -111,8 +111,8 @@ func (s *site) deletionIsRefused() {
 	s.sh(s2, "systemctl stop reader")
 	s.sh(s1, "tarn replica delete one/s2 --yes --wait")
 	s.sh(s1, "systemd-run --unit reader --service-type exec -p BindReadOnlyPaths=/tank/one:/srv sleep infinity")
-	s.says(s.sh(s1, "! tarn share delete one --yes"), "reader.service")
-	s.sh(s1, "systemctl stop reader; tarn share delete one --yes --wait")
+	s.says(s.sh(s1, "tarn share delete one --yes --wait 2>&1"), "`zfs destroy -r tank/one`") // it stays mounted, so nothing is in the way
+	s.sh(s1, "mountpoint /tank/one; systemctl is-active reader; systemctl stop reader; zfs destroy -r tank/one")
 }
 
 func (s *site) moveContainers(from, to machine) {

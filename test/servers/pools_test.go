@@ -31,6 +31,7 @@ func TestPools(t *testing.T) {
 	s.step("changed key", s.changeKey)
 	s.step("deletion", func() {
 		s.sh(s1, "tarn replica delete $(zfs get -H -o value tarn:replica drawer/home) --yes --wait; tarn share delete home --yes --wait")
+		s.until(s1, "zfs destroy -r tank/home")
 		s.isStale("/mnt/share-3")
 		s.isStale("/mnt/share-4.2")
 	})

@@ -15,6 +15,8 @@ var expectations = []event{
 	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
 	{"expect-offers-taken", 0, nil, (*world).expectOffersTaken},
 	{"expect-denied", 0, nil, (*world).expectDenied},
+	{"expect-copy", 0, nil, (*world).expectCopy},
+	{"expect-given-back", 0, nil, (*world).expectGivenBack},
 	{"expect-problem", 0, nil, (*world).expectProblem},
 }
 

@@ -34,7 +34,7 @@ var historyCalls = []event{
 	{"purge", 8, chooser.shareWithDivergentCopies, (*world).purge},
 	{"purge-orphans", 8, chooser.hostWithOrphans, (*world).purgeOrphans},
 	{"unmanage-copy", 1, chooser.anyCopy, (*world).unmanageCopy},
-	{"delete-share", 1, chooser.ledShare, (*world).deleteShare},
+	{"delete-share", 2, chooser.ledShare, (*world).deleteShare},
 	{"recover-at", 3, chooser.distantCopyAndAge, (*world).recoverAt},
 }
 
@@ -230,28 +230,6 @@ func (o *oracle) isGivenBack(mark string) bool {
 	r, known := o.log.Replica(strings.TrimPrefix(mark, "released."))
 	leaving := r.GetStatus() == tarnv1.Status_STATUS_UNMANAGE_STARTING || r.GetStatus() == tarnv1.Status_STATUS_UNMANAGE_ERROR
 	return leaving || !known && o.orders.has(unmanageReplica, strings.TrimPrefix(mark, "released."))
-}
-
-// deleteShare deletes the snapshots and the copies of a share, and then the share.
-func (w *world) deleteShare(args []string) error {
-	s := w.oracle.share(args[0])
-	if s == nil {
-		return errUntrue
-	}
-	for snap := range w.oracle.log.SnapshotsOfShare(s.GetId()) {
-		_ = w.dropSnapshot([]string{args[0], snap.GetName()}) // the last call names all that is left
-	}
-	for _, r := range w.oracle.log.ReplicasOfShare(s.GetId()) {
-		if r != w.oracle.ownerOf(s) {
-			_ = w.deleteReplica(r)
-		}
-	}
-	w.wait(3 * time.Second)
-	for _, member := range w.oracle.membersOf(s) {
-		w.oracle.orders.give(deleteShare, member.GetId())
-	}
-	_, err := ask(w, w.api.Shares.DeleteShare, &tarnv1.DeleteShareRequest{Id: s.GetId()})
-	return err
 }
 
 // recoveredName is that of the share which recoverAt makes.

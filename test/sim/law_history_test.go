@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -115,7 +116,8 @@ func (o *oracle) isPurged(d *dataset) bool {
 	if d.aside {
 		return o.isDue(d, purgeDivergent, d.guid)
 	}
-	return o.isDue(d, purgeOrphan, d.replica) || o.isDue(d, deleteShare, d.share)
+	goesWithShare := o.isDue(d, deleteShare, d.share) && !o.orders.has(unmanageReplica, strings.TrimPrefix(d.replica, "released."))
+	return o.isDue(d, purgeOrphan, d.replica) || goesWithShare
 }
 
 func (o *oracle) noteUsersSnapshots() {

@@ -173,10 +173,10 @@ func TestNoPromotionOfADeletedCopyIsAdvisedAfterARollback(t *testing.T) {
 		0s calm
 		0s pause-writes a
 		0s roll-back s1 5s
-		32s cut s1 s2 n1
-		0s slow-unmounts s2
-		18s delete-copy a s2
-		30s wait
+		32s slow-unmounts s2
+		0s delete-copy a s2
+		0s cut s1 s2 n1
+		48s wait
 	`)
 }
 

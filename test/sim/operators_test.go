@@ -73,10 +73,13 @@ func (w *world) createCopy(args []string) error {
 	return err
 }
 
-func (w *world) deleteCopy(args []string) error { return w.deleteReplica(w.replicaNamed(args)) }
+// deleteCopy takes a share, a place, and perhaps the word force.
+func (w *world) deleteCopy(args []string) error {
+	return w.deleteReplica(w.replicaNamed(args), slices.Contains(args[2:], "force"))
+}
 
-// deleteReplica uses force only if the replica's host is off, and never against the source of a recovery.
-func (w *world) deleteReplica(r *tarnv1.Replica) error {
+// deleteReplica also uses force if the replica's host is off, but then never against the source of a recovery.
+func (w *world) deleteReplica(r *tarnv1.Replica, force bool) error {
 	if r == nil {
 		return errUntrue
 	}
@@ -87,8 +90,12 @@ func (w *world) deleteReplica(r *tarnv1.Replica) error {
 		w.oracle.orderDeletion(deleteReplica, w.oracle.replicaIn(member, w.oracle.placeOf(r)).GetId())
 	}
 	w.oracle.service.disinherit(share, w.oracle.hostOf(r))
-	force := !w.oracle.hostOf(r).on() && !isSource
+	force = force || !w.oracle.hostOf(r).on() && !isSource
+	isLast := !force && w.oracle.hasLastData(r)
 	_, err := ask(w, w.api.Replicas.DeleteReplica, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: force})
+	if isLast && err == nil {
+		w.broken(writesAreKept, "the last replica with the data of %s is deleted without force", share.GetName())
+	}
 	return err
 }
 
@@ -229,7 +236,7 @@ func (w *world) removeHost(args []string) error {
 	}
 	for _, share := range w.oracle.shares() {
 		for _, pool := range w.poolsOf(m) {
-			_ = w.deleteReplica(w.oracle.replicaIn(share, place{m, pool})) // the removal names a replica that is left
+			_ = w.deleteReplica(w.oracle.replicaIn(share, place{m, pool}), false) // the removal names a replica that is left
 		}
 	}
 	w.wait(time.Second)

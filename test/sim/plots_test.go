@@ -73,6 +73,11 @@ var (
 		{soon, theOwner, "tool-timer tool-timer keep-copy keep"}, {aMinute, aCopy, "keep-copy snapshot lag wait wait"},
 		{aMinute, aCopy, "drain drain replace"}, {later, anyMachine, strikes + " wait wait wait wait wait wait"},
 	}
+	// An operator clears up, perhaps after the owner was lost.
+	clearance = plot{
+		{later, theOwner, "lose-pool off zfs-destroy promote wait wait"}, {aMinute, anyMachine, "delete-copy wait"},
+		{later, anyMachine, "delete-share"}, {soon, anyMachine, strikes + " wait wait wait wait wait wait"},
+	}
 	// A copy is away for long, while tarn makes a spare or drains the owner.
 	absence = plot{
 		{soon, anyMachine, "replicas replicas keep"}, {later, aCopy, "off isolate lag"}, {late, theOwner, "drain wait wait"},
@@ -82,12 +87,12 @@ var (
 
 // anyPlot prefers the plots that get far in this cluster.
 func (c chooser) anyPlot() plot {
-	plots := []plot{strike, strike, impatience, impatience, obstruction, lateLoss, seesaw, removal, absence}
+	plots := []plot{strike, strike, impatience, impatience, obstruction, lateLoss, seesaw, removal, absence, clearance}
 	if c.cluster.Hosts > 2 {
 		plots = append(plots, removal, removal, removal, absence, absence)
 	}
 	if c.tree {
-		plots = append(plots, lateLoss, lateLoss, lateLoss, lateLoss)
+		plots = append(plots, lateLoss, lateLoss, lateLoss, lateLoss, clearance)
 	}
 	return pick(c.r, plots)
 }

@@ -140,7 +140,7 @@ func TestDeletedOwnerOfAVoidedEpochKeepsItsWrites(t *testing.T) {
 		30s take-over s1
 		30s stop s1
 		30s boot s2
-		90s delete-copy a s2
+		90s delete-copy a s2 force
 	`)
 }
 
@@ -190,7 +190,7 @@ func TestNoCopyIsAdvisedForAPoolThatIsGone(t *testing.T) {
 		0s calm
 		190ms off s1 s2
 		16.87s boot
-		1.4s delete-copy a s2
+		25s delete-copy a s2
 		1.8s await
 		41.85s lose-pool s2
 		12.52s drop s1 s2

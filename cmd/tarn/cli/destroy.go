@@ -30,7 +30,14 @@ func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarn
 			lines = append(lines, "  the record of the backup "+cmp.Or(t.record.GetName(), t.record.GetId())+"; a source keeps its datasets")
 			continue
 		}
-		lines = append(lines, fmt.Sprintf("  share %s: %s, %s used", cmp.Or(t.record.GetName(), t.record.GetId()), shareSizeText(t.record), used))
+		switch name := cmp.Or(t.record.GetName(), t.record.GetId()); {
+		case !t.record.GetKeepsDataset():
+			lines = append(lines, fmt.Sprintf("  share %s: %s, %s used", name, shareSizeText(t.record), used))
+		case t.record.GetHasReplicas():
+			lines = append(lines, "  the copies of share "+name+"; its active replica's dataset stays")
+		default:
+			lines = append(lines, "  the record of share "+name+", with its access rules; its dataset stays")
+		}
 	}
 	return a.Confirm(ctx, yes, "This destroys for good:\n%s", command.PrintableLines(strings.Join(lines, "\n")))
 }

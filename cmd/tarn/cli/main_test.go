@@ -202,7 +202,7 @@ func (s *server) register(name, id, zone string, types []tarnv1.ReplicationType)
 		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER, Release: uint32(release.Current),
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", Guid: "1", ReplicationDomain: "test", TotalCapacityGib: 100, FreeCapacityGib: 100,
-			ReplicationTypes: types, Capabilities: map[string]string{"tarn:encryption": "true"},
+			ReplicationTypes: types, Capabilities: map[string]string{"tarn:encryption": "true", "revert_to_snapshot_support": "true"},
 			ThinProvisioning: true, MaxOverSubscriptionRatio: 1, StorageProtocol: "NFS", Health: "ONLINE",
 		}},
 	}})

@@ -138,7 +138,7 @@ type replicaDelete struct {
 	waitFlags
 	command.YesFlag
 	Replicas []string `arg:"" help:"Replicas, each as id, SHARE/ZONE or SHARE/HOST."`
-	Force    bool     `help:"Do not wait for the host; operators only."`
+	Force    bool     `help:"Do not wait for the host, and delete even the last replica that has the data; operators only."`
 }
 
 func (c *replicaDelete) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -24,7 +24,7 @@ type shareCmd struct {
 	Shrink          shareShrink          `cmd:"" help:"Make a share smaller, if its data fit into the new size."`
 	Set             shareSet             `cmd:"" help:"Change a share's name, description, visibility, metadata or extra specs."`
 	Unset           shareUnset           `cmd:"" help:"Remove metadata keys."`
-	Delete          shareDelete          `cmd:"" help:"Delete shares permanently, or recoverably with --soft."`
+	Delete          shareDelete          `cmd:"" help:"Delete shares permanently, or recoverably with --soft. A dataset in place is given back."`
 	Restore         shareRestore         `cmd:"" help:"Restore shares that were deleted with --soft."`
 	Revert          shareRevert          `cmd:"" help:"Revert a share to a past time, or to its latest snapshot."`
 	History         shareHistory         `cmd:"" help:"The same as tarn history."`

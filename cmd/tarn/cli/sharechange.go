@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
+	"tarn/internal/hostpool"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -172,6 +174,10 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 		if err != nil {
 			return err
 		}
+		stays, err := a.keptDatasetText(ctx, t.record)
+		if err != nil {
+			return err
+		}
 		if _, err := api.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: id, Force: c.Force || unfinished}); err != nil {
 			return err
 		}
@@ -182,9 +188,27 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 		if err != nil {
 			return err
 		}
-		a.PrintResult(id, "share %s %s", ref, deletionText(c.Wait))
+		a.PrintResult(id, "share %s %s%s", ref, deletionText(c.Wait), stays)
 		return nil
 	})
+}
+
+// keptDatasetText returns the end of a sentence on the dataset that the deletion of a share gives back, or "".
+func (a *app) keptDatasetText(ctx context.Context, s *tarnv1.Share) (string, error) {
+	if !s.GetKeepsDataset() {
+		return "", nil
+	}
+	owner, err := a.replica(ctx, s.GetFencing().GetOwnerReplicaId())
+	name, host, problem := cmp.Or(owner.GetContainer(), owner.GetDataset()), hostpool.Host(owner.GetHost()), owner.GetError()
+	switch {
+	case err != nil, problem.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING:
+		return "", err
+	case name == "": // only operators see it
+		return "; its dataset stays on its host", nil
+	case name == owner.GetPool():
+		return fmt.Sprintf("; the datasets of pool %s stay on %s, where `zfs destroy -r DATASET` destroys one", name, host), nil
+	}
+	return fmt.Sprintf("; %s stays on %s, where `zfs destroy -r %s` destroys it and all below it", name, host, display.ShellWord(name)), nil
 }
 
 func deletionText(waited bool) string {
@@ -205,7 +229,7 @@ func (a *app) awaitGone(ctx context.Context, flags waitFlags, what string, look 
 		if err != nil {
 			return deletionProgress(err)
 		}
-		if status == tarnv1.Status_STATUS_ERROR_DELETING {
+		if status == tarnv1.Status_STATUS_ERROR_DELETING || status == tarnv1.Status_STATUS_UNMANAGE_ERROR {
 			return statusProgress(status)
 		}
 		return progress{text: enumText(status), fraction: -1}, nil

@@ -13,7 +13,7 @@ import (
 )
 
 type shareTypeCmd struct {
-	Create shareTypeCreate `cmd:"" help:"Create a share type; operators only."`
+	Create shareTypeCreate `cmd:"" help:"Create a share type, by default with a history of 30 days and reverts; operators only."`
 	List   shareTypeList   `cmd:"" help:"List share types."`
 	Show   shareTypeShow   `cmd:"" help:"Show one share type."`
 	Set    shareTypeSet    `cmd:"" help:"Change a share type's extra specs, name, description or visibility; operators only."`
@@ -81,7 +81,7 @@ func (c *shareTypeCreate) specs(a *app) (map[string]string, error) {
 			specs[key] = value
 		}
 	}
-	return specs, checkTyped(specs)
+	return extraspec.WithHistory(specs), checkTyped(specs)
 }
 
 func (c *shareTypeCreate) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -29,6 +29,8 @@ const (
 	AgentPKI   = AgentDir + "/pki"
 	NodeUnit   = "tarn-controlplane.service"
 	AgentUnit  = "tarn-agent.service"
+	// MailSocket is that of tarn-mail.socket.
+	MailSocket = "/run/tarn-mail.sock"
 	// BegunFile exists while a set-up is incomplete.
 	BegunFile = ConfigDir + "/setup-begun"
 )

@@ -52,6 +52,7 @@ func (c *ControlplaneCmd) Run(ctx context.Context, a *App) error {
 		return command.Usage("%w", err).Next("tarn config check %s", path)
 	}
 	cfg.Version, cfg.Revision = a.Version, a.Revision
+	cfg.MailSocket = a.Env["TARN_MAIL_SOCKET"]
 	durable.Reserve(cfg.DataDir)
 	node := &restartingNode{cfg: cfg}
 	if err = node.open(); err == nil {

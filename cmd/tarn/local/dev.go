@@ -250,7 +250,7 @@ func printWelcome(a *App, cluster *dev.Cluster, took time.Duration) {
 	fmt.Fprint(a.Stdout, "then, in another terminal:\n"+
 		"  tarn status\n"+
 		"  tarn ui                             # prints a link that opens the web pages\n"+
-		"  tarn share-type create gold --replication-type readable --rpo 10s -e tarn:keep=1h:all,24h:1h\n"+
+		"  tarn share-type create gold --replication-type readable --rpo 10s\n"+
 		"  tarn share create web --type gold --size 1 --zone az1 --wait\n"+
 		"  tarn access allow web 127.0.0.0/8\n"+
 		"  tarn share show web                 # with the command that mounts it\n"+

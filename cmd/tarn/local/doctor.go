@@ -18,6 +18,7 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
+	"tarn/controlplane/notify"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -57,12 +58,35 @@ func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	}
 	if c.patience == 0 { // these must not fail a setup, which may be that of a recovery
 		own, _ := conf.Load(install.AgentFile) // a witness has none
-		found = slices.Concat(found, install.CheckBackups(ctx), install.CheckIntegrity(ctx, own.Defaults()))
+		found = slices.Concat(found, install.CheckBackups(ctx), install.CheckIntegrity(ctx, own.Defaults()), a.checkWhoIsTold(ctx))
 	}
 	if c.brief && a.Output == "table" {
 		found = summarized(found)
 	}
 	return a.printFindings(found)
+}
+
+// checkWhoIsTold says where a node's critical problems go, if its cluster has no receiver. Other checks report a cluster
+// that does not answer.
+func (a *App) checkWhoIsTold(ctx context.Context) []install.Finding {
+	if !install.Exists(install.NodeFile) {
+		return nil
+	}
+	api, err := a.API.Client()
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, command.ConnectTimeout)
+	defer cancel()
+	list, err := api.Notify.ListReceivers(ctx, &tarnv1.ListReceiversRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
+	if err != nil || len(list.GetReceivers()) > 0 {
+		return nil
+	}
+	if (notify.RootMail{Socket: install.MailSocket, Program: notify.Sendmail}).Works() {
+		return []install.Finding{install.Fine("mail", "critical problems go to root's mail; `tarn notify add --help` shows other ways")}
+	}
+	const text = "this machine has no mail, so critical problems go only to the journal; `tarn notify add --help` shows other ways"
+	return []install.Finding{{Level: install.Note, Subject: "mail", Text: text}}
 }
 
 // summarized returns the findings that need attention, after one that counts the others.

@@ -12,7 +12,6 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
-	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // SetupCmd is `tarn setup`, which installs or changes tarn on this machine.
@@ -228,21 +227,8 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 			return err
 		}
 	}
-	a.suggestNotifications(ctx)
+	writeFindings(a.Stderr, a.checkWhoIsTold(ctx))
 	return nil
-}
-
-// suggestNotifications says how to add a receiver if the cluster has none. The machine is set up by
-// then, so a failure to ask is no error.
-func (a *App) suggestNotifications(ctx context.Context) {
-	api, err := a.API.Client()
-	if err != nil {
-		return
-	}
-	if list, err := api.Notify.ListReceivers(ctx, &tarnv1.ListReceiversRequest{}); err == nil && len(list.GetReceivers()) == 0 {
-		fmt.Fprint(a.Stderr, "\nNo notification is set up yet. To get a mail when a copy stops or a server fails (--help shows other ways):\n"+
-			"  tarn notify add 'smtp://USER:PASSWORD@MAILSERVER?to=ADDRESS'\n")
-	}
 }
 
 // refuseOnProblems returns an error if the checks before a change have found a problem.

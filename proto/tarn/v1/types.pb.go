@@ -2410,8 +2410,10 @@ type Share struct {
 	// Stored only, for a share that was recovered from a member's copy: the settings that its dataset takes along when it is
 	// unmanaged.
 	RecoveredSettings *OwnSettings `protobuf:"bytes,831,opt,name=recovered_settings,json=recoveredSettings,proto3" json:"recovered_settings,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Output only: DeleteShare gives the dataset of the active replica back, and does not destroy it.
+	KeepsDataset  bool `protobuf:"varint,870,opt,name=keeps_dataset,json=keepsDataset,proto3" json:"keeps_dataset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Share) Reset() {
@@ -2876,6 +2878,13 @@ func (x *Share) GetRecoveredSettings() *OwnSettings {
 		return x.RecoveredSettings
 	}
 	return nil
+}
+
+func (x *Share) GetKeepsDataset() bool {
+	if x != nil {
+		return x.KeepsDataset
+	}
+	return false
 }
 
 // FormerMemberPolicy has the policies that a member had of its own. Each is as in tarn:keep, or empty.
@@ -6898,8 +6907,10 @@ type PurgeOrder struct {
 	FormerAddresses []string `protobuf:"bytes,500,rep,name=former_addresses,json=formerAddresses,proto3" json:"former_addresses,omitempty"`
 	// The share network in which these addresses are reserved; empty for those of address pools.
 	ShareNetworkId string `protobuf:"bytes,501,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The replica was the active one of a share with keeps_dataset. Its dataset is given back, and not destroyed.
+	GiveBack      bool `protobuf:"varint,870,opt,name=give_back,json=giveBack,proto3" json:"give_back,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PurgeOrder) Reset() {
@@ -7042,6 +7053,13 @@ func (x *PurgeOrder) GetShareNetworkId() string {
 		return x.ShareNetworkId
 	}
 	return ""
+}
+
+func (x *PurgeOrder) GetGiveBack() bool {
+	if x != nil {
+		return x.GiveBack
+	}
+	return false
 }
 
 // DivergentDetail is a host's full description of a divergent copy.
@@ -13233,7 +13251,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9f\x18\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc5\x18\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -13308,7 +13326,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0ereadable_until\x18\xeb\x03 \x01(\x04R\rreadableUntil\x12_\n" +
 	"\x16former_member_policies\x18\xc6\x05 \x03(\v2(.tarn.v1.Share.FormerMemberPoliciesEntryR\x14formerMemberPolicies\x12F\n" +
 	"\rawaited_keeps\x18\xbe\x06 \x03(\v2 .tarn.v1.Share.AwaitedKeepsEntryR\fawaitedKeeps\x12D\n" +
-	"\x12recovered_settings\x18\xbf\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\x11recoveredSettings\x1a;\n" +
+	"\x12recovered_settings\x18\xbf\x06 \x01(\v2\x14.tarn.v1.OwnSettingsR\x11recoveredSettings\x12$\n" +
+	"\rkeeps_dataset\x18\xe6\x06 \x01(\bR\fkeepsDataset\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -13736,7 +13755,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06reason\x18\xe9\x02 \x01(\x0e2\x18.tarn.v1.DivergentReasonR\x06reason\x12\x1a\n" +
 	"\bgroup_id\x18\xea\x02 \x01(\tR\agroupId\x12\x17\n" +
 	"\x06backup\x18\xc2\x03 \x01(\bR\x06backup\x12\x17\n" +
-	"\x06pruned\x18\xbc\x05 \x01(\bR\x06pruned\"\x85\x04\n" +
+	"\x06pruned\x18\xbc\x05 \x01(\bR\x06pruned\"\xa3\x04\n" +
 	"\n" +
 	"PurgeOrder\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
@@ -13756,7 +13775,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06source\x18\xae\x03 \x01(\bR\x06source\x12(\n" +
 	"\x0fservice_address\x18\xea\x03 \x01(\tR\x0eserviceAddress\x12*\n" +
 	"\x10former_addresses\x18\xf4\x03 \x03(\tR\x0fformerAddresses\x12)\n" +
-	"\x10share_network_id\x18\xf5\x03 \x01(\tR\x0eshareNetworkId\"\xf9\x01\n" +
+	"\x10share_network_id\x18\xf5\x03 \x01(\tR\x0eshareNetworkId\x12\x1c\n" +
+	"\tgive_back\x18\xe6\x06 \x01(\bR\bgiveBack\"\xf9\x01\n" +
 	"\x0fDivergentDetail\x12*\n" +
 	"\x04copy\x18\x01 \x01(\v2\x16.tarn.v1.DivergentCopyR\x04copy\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x128\n" +

@@ -743,7 +743,8 @@ type ShareServiceClient interface {
 	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
 	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more replicas than tarn:replicas asks for.
-	// Those of tarn:replicas are deleted with it. Done when GetShare answers NOT_FOUND.
+	// Those of tarn:replicas are deleted with it. A share with keeps_dataset gives its dataset back, also with force.
+	// Done when GetShare answers NOT_FOUND.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
 	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas, snapshots, rules
 	// and quota until scheduled_to_be_deleted_at; then all of these are deleted. Done when GetShare shows
@@ -1196,7 +1197,8 @@ type ShareServiceHandler interface {
 	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
 	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more replicas than tarn:replicas asks for.
-	// Those of tarn:replicas are deleted with it. Done when GetShare answers NOT_FOUND.
+	// Those of tarn:replicas are deleted with it. A share with keeps_dataset gives its dataset back, also with force.
+	// Done when GetShare answers NOT_FOUND.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
 	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas, snapshots, rules
 	// and quota until scheduled_to_be_deleted_at; then all of these are deleted. Done when GetShare shows
@@ -1578,8 +1580,9 @@ type ReplicaServiceClient interface {
 	ResetReplicaStatus(context.Context, *v1.ResetStatusRequest) (*v1.Replica, error)
 	// Overwrites the replica_state of a copy, until the leader replaces it with the measured one.
 	ResetReplicaState(context.Context, *v1.ResetReplicaStateRequest) (*v1.Replica, error)
-	// Deletes a replica, but never the last active one, even with force. With force (operators only) it does not
-	// wait for the host. Done when GetReplica answers NOT_FOUND.
+	// Deletes a replica, but never the last active one, even with force. FAILED_PRECONDITION unless another replica is
+	// known to have the share's data. With force (operators only) it needs no such replica, and does not wait for the
+	// host. Done when GetReplica answers NOT_FOUND.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
 	// Says whether CreateReplica would make a copy that is less encrypted than it seems. It changes nothing.
 	PreviewReplicaEncryption(context.Context, *v1.CreateReplicaRequest) (*v1.EncryptionPreview, error)
@@ -2251,8 +2254,9 @@ type ReplicaServiceHandler interface {
 	ResetReplicaStatus(context.Context, *v1.ResetStatusRequest) (*v1.Replica, error)
 	// Overwrites the replica_state of a copy, until the leader replaces it with the measured one.
 	ResetReplicaState(context.Context, *v1.ResetReplicaStateRequest) (*v1.Replica, error)
-	// Deletes a replica, but never the last active one, even with force. With force (operators only) it does not
-	// wait for the host. Done when GetReplica answers NOT_FOUND.
+	// Deletes a replica, but never the last active one, even with force. FAILED_PRECONDITION unless another replica is
+	// known to have the share's data. With force (operators only) it needs no such replica, and does not wait for the
+	// host. Done when GetReplica answers NOT_FOUND.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
 	// Says whether CreateReplica would make a copy that is less encrypted than it seems. It changes nothing.
 	PreviewReplicaEncryption(context.Context, *v1.CreateReplicaRequest) (*v1.EncryptionPreview, error)
