@@ -198,7 +198,6 @@ func (a *Agent) newStreams() (*streams, error) {
 		board:     a.board,
 		tickets:   a.lease.Tickets(),
 		authorize: a.lease.Authorize,
-		listed:    a.pools.listed,
 		callers:   a.workers.Callers,
 		live:      a.liveness,
 		counters:  a.counters,

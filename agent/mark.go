@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"tarn/internal/durable"
 	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 // noteNames keeps conf.NamesFile up to date until ctx ends.
@@ -40,16 +38,5 @@ func (a *Agent) noteNames(ctx context.Context) error {
 			continue
 		}
 		noted = names
-	}
-}
-
-// unlessMarked returns listed, a cache of snapshots, without its answers shortly after a mark. A transfer that was planned
-// with them could skip the marked state.
-func unlessMarked(cfg Config, listed func(replicaID string) []zfs.Version) func(string) []zfs.Version {
-	return func(replicaID string) []zfs.Version {
-		if info, err := os.Stat(filepath.Join(cfg.DataDir, conf.MarkedFile)); err == nil && time.Since(info.ModTime()).Abs() < conf.MarkedFor {
-			return nil
-		}
-		return listed(replicaID)
 	}
 }

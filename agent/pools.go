@@ -242,17 +242,6 @@ func (p *hostPools) changed(usable, lost []string) {
 	p.moved()
 }
 
-// listed returns the cached snapshots and bookmarks of a replica that takes snapshots on this host, or
-// nil.
-func (p *hostPools) listed(replicaID string) []zfs.Version {
-	for _, c := range p.cadences {
-		if versions := c.Listed(replicaID); versions != nil {
-			return versions
-		}
-	}
-	return nil
-}
-
 // preparer makes pools ready for replicas.
 type preparer struct {
 	cfg     Config

@@ -14,7 +14,6 @@ import (
 	"tarn/internal/loop"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 // streams serves replication streams to other agents.
@@ -35,7 +34,6 @@ type streamsConfig struct {
 	tickets   *stream.Tickets
 	traffic   *verify.Traffic
 	authorize func(peerHostID, shareID, replicaID string) (stream.Grant, error)
-	listed    func(replicaID string) []zfs.Version
 	callers   func() []*tarnv1.Peer
 	live      *liveness
 	counters  *metrics.Agent
@@ -55,7 +53,7 @@ func newStreams(c streamsConfig) (s *streams, err error) {
 	}
 	s.server, err = stream.NewServer(stream.Config{
 		Engine: c.storage, Board: c.board, PeerID: c.peers.hostID, Logger: cfg.Logger, Door: s.door, Tickets: c.tickets,
-		Authorize: c.authorize, Listed: unlessMarked(cfg, c.listed), Can: c.storage.streamFlags,
+		Authorize: c.authorize, Can: c.storage.streamFlags,
 		StallTimeout: cfg.Stream.StallTimeout, MaxStreams: cfg.Stream.MaxStreams,
 		Sent: func(share, replica string, n int64) {
 			c.traffic.Moved()

@@ -170,11 +170,8 @@ func (h Host) addAccess(ctx context.Context, t Terms, name string, out *tarnv1.M
 	return errors.Join(err, unread, hidden)
 }
 
-// maxQuotas limits the datasets with a quota that a finding names, and maxSeries its series of snapshots.
-const (
-	maxQuotas = 10
-	maxSeries = 10
-)
+// maxQuotas limits the datasets with a quota that a finding names.
+const maxQuotas = 10
 
 // ForeseeHistory adds to found the number of snapshots that the policy of q would remove from the dataset or
 // its tree, and the quotas that its history would count towards. copied are the datasets that a copy would get of it.
@@ -211,19 +208,10 @@ func ForeseeHistory(ctx context.Context, e inventory.Engine, q *tarnv1.ManageQue
 		}
 	}
 	found.ExpiringSnapshots = new(int32(expiring))
-	addUnkept(found, q.GetKeepCopy(), copied, versions)
-	return nil
-}
-
-// addUnkept adds to found the snapshots of the copied datasets that a copy with a policy does not get, or does not keep.
-func addUnkept(found *tarnv1.ManageFinding, keep *tarnv1.KeepPolicy, copied []string, versions map[string][]zfs.Version) {
-	var all zfs.History
 	for _, name := range copied {
-		found.UnsentSnapshots += unsent(keep, versions[name])
-		all = append(all, versions[name]...)
+		found.UnsentSnapshots += unsent(q.GetKeepCopy(), versions[name])
 	}
-	series := retention.ThinnedSeries(keep, all)
-	found.ThinnedSeries, found.ThinnedSeriesCount = series[:min(len(series), maxSeries)], int32(len(series))
+	return nil
 }
 
 // unsent counts the snapshots that a new copy with a policy would not keep.

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 )
 
 // RootDir returns the data directory of the process that runs as root.
@@ -49,9 +48,6 @@ const (
 	// For a tree whose root is a container it also has that dataset, by the id and RootSuffix.
 	NamesFile  = "names.json"
 	RootSuffix = "/"
-	// MarkedFile is touched before each mark. For MarkedFor after that, the agent's lists of snapshots may lack it.
-	MarkedFile = "marked"
-	MarkedFor  = 10 * time.Minute
 )
 
 func (c Config) ShareNames() (names map[string]string) {

@@ -122,7 +122,7 @@ func (r *rig) newHost(ca *identity.CA, open storage) *rigHost {
 	h.cadence, err = cadence.New(rounds)
 	bench(b, err)
 	h.server, err = stream.NewServer(stream.Config{
-		Engine: h.fs, Board: h.board, Logger: log, Listed: h.cadence.Listed,
+		Engine: h.fs, Board: h.board, Logger: log,
 		PeerID: func(q *http.Request) (string, error) {
 			id, err := identity.Peer(*q.TLS)
 			return id.ID, err

@@ -234,3 +234,37 @@ func TestToolsSnapshotOfACopyIsNoState(t *testing.T) {
 		t.Errorf("the newest state is %v, %v; the newest snapshot %v", answer, err, tool)
 	}
 }
+
+func TestCopyKeepsOthersSnapshotsWhileItsSourceHasThem(t *testing.T) {
+	c := newCluster(t, 2)
+	a, b := c.hosts[0], c.hosts[1]
+	a.lease.set(1)
+	a.assign(a.assignment(tarnv1.Role_ROLE_ACTIVE, 1))
+	a.start()
+	c.until("writable", func() bool { return a.report().GetWritable() })
+	var made []zfs.GUID
+	for i := range 6 {
+		name := fmt.Sprint("audit-", i)
+		a.write("more\n")
+		c.must(a.fs.Snapshot(t.Context(), a.dataset()+"@"+name))
+		v, _ := zfs.History(a.snapshots(a.dataset())).Named(name)
+		made = append(made, v.GUID)
+	}
+	withSource := &tarnv1.KeepPolicy{WithSource: true}
+	a.change(func(as *tarnv1.Assignment) {
+		as.Peers = a.peers()
+		as.Peers[0].Keep = withSource
+	})
+	b.assign(b.secondary(1, a))
+	b.change(func(as *tarnv1.Assignment) { as.Keep = withSource })
+	b.start()
+	c.until("in sync", inSync(a, b))
+	c.must(a.fs.DestroySnapshots(t.Context(), a.dataset(), "audit-2"))
+	c.until("the copy drops what its source has dropped", func() bool {
+		a.write("more\n")
+		return b.lacks(made[2])
+	})
+	if slices.ContainsFunc(slices.Delete(made, 2, 3), b.lacks) {
+		t.Errorf("the copy has %v", b.snapshots(b.dataset()))
+	}
+}

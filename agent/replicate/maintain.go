@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -28,11 +29,12 @@ const pruneAfter = 8
 
 // upkeep is the state of retention.
 type upkeep struct {
-	pruned  pruned
-	early   earlyPruning
-	guessed bool      // Config.Settle has been told the unlogged heads
-	waiting int       // the states that only a former policy keeps
-	called  time.Time // when the copies were last asked to report their snapshots
+	pruned   pruned
+	early    earlyPruning
+	guessed  bool      // Config.Settle has been told the unlogged heads
+	waiting  int       // the states that only a former policy keeps
+	called   time.Time // when the copies were last asked to report their snapshots
+	inquired int       // how many snapshots the source has been asked about
 	// stepsFrom is the first transaction group of whose snapshots all steps are known. It is 0 on a copy.
 	stepsFrom uint64
 }
@@ -52,7 +54,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 		return false
 	}
 	w.noteFirstStep()
-	pile := len(f.versions)-w.upkeep.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder
+	pile := len(f.versions)-w.upkeep.pruned.count >= w.pileSize() || w.s.heldOlder
 	if !pile && now.Sub(w.upkeep.pruned.at) < w.maintainPause() && proto.Equal(w.s.a.GetKeep(), w.upkeep.pruned.keep) {
 		return false
 	}
@@ -66,6 +68,17 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	w.measureHistory(ctx)
 	w.lookAbove(ctx)
 	return true
+}
+
+// pileSize returns the number of new versions that triggers retention. A copy that is far behind waits until it has caught
+// up, since each run lists all its snapshots.
+func (w *Worker) pileSize() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.s.following() && w.view.behind > pruneAfter {
+		return math.MaxInt
+	}
+	return pruneAfter * w.leisure()
 }
 
 // leisure returns the factor by which retention may run less often; see retention.Leisure. It is 1 if

@@ -39,6 +39,7 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	go func() {
 		r := w.transfer(ctx, job)
 		r.staging, r.offered, r.until = staging, job.req.Unfit.GUID != 0, job.req.Until
+		r.inquired = job.req.Inquire
 		done <- r
 	}()
 	return nil
@@ -68,6 +69,7 @@ func (w *Worker) job(a action, target string) pullJob {
 		job.askProperties, job.setProperties = true, !w.s.bareStream
 		job.notes, job.staging, job.first = w.s.staged, true, true
 	} else {
+		job.req.Inquire = w.nextInquiry()
 		job.notes, job.first, job.moved = w.s.proof.notes, w.s.neverFollowed, w.s.hasMoved()
 		job.known, job.askProperties = w.s.f.versions, p.ask || p.source != job.req.Source.GetReplicaId()
 	}

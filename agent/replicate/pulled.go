@@ -25,6 +25,7 @@ func (w *Worker) handlePull(r pullResult) {
 		return
 	}
 	w.noteArrival(r)
+	w.noteGone(r)
 	if !r.step.UpToDate() && errors.Is(w.comparer.retry.err, stream.ErrNoCommon) {
 		w.comparer.retry = failure{}
 	}

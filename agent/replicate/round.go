@@ -190,6 +190,7 @@ func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stale = w.stale || firstStage(w.s.a, old) == outside && !w.s.isTarget()
 	w.mu.Lock()
 	w.view.clock.reset()
+	w.view.gone = nil
 	w.mu.Unlock()
 	w.log.Info("assigned", "role", w.s.a.GetRole(), "epoch", w.s.a.GetEpoch(), "before", old.GetRole())
 }

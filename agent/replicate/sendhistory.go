@@ -12,10 +12,6 @@ import (
 	"tarn/zfs"
 )
 
-// freshForeign is the age up to which another tool's snapshot is sent regardless of the secondary's
-// policy.
-const freshForeign = time.Hour
-
 // losingSteps is the number of consecutive pulls without a shrinking backlog after which a secondary
 // skips states.
 const losingSteps = 3
@@ -38,7 +34,7 @@ type follower struct {
 }
 
 // past returns the snapshots that a secondary is sent in addition to users' snapshots and the newest
-// one: the states that its policy keeps, and recent snapshots of other tools. The RPO and promotions
+// one: those that its policy keeps. The RPO and promotions
 // have priority over a rule that keeps every snapshot, so such a rule is ignored while the secondary
 // cannot keep up, and for snapshots taken during a promotion. past may be called concurrently with
 // Run.
@@ -100,9 +96,8 @@ func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, now, sparseFrom ti
 	all, sparse := retention.Kept(peer.GetKeep(), versions, now, false), retention.Kept(peer.GetKeep(), versions, now, true)
 	for _, v := range lacking {
 		dense := sparseFrom.IsZero() || v.Creation.Before(sparseFrom) || naming.IsMarked(v.Name)
-		fresh := naming.IsForeign(v.Name) && time.Since(v.Creation) < freshForeign
 		inherited := peer.GetInherits() && (dense || naming.IsForeign(v.Name) || v.UserRefs > 0 || time.Since(v.Creation) > time.Hour)
-		if !v.Creation.Before(peer.GetHistorySince().AsTime()) && (inherited || sparse[v.GUID] || dense && (all[v.GUID] || fresh)) {
+		if !v.Creation.Before(peer.GetHistorySince().AsTime()) && (inherited || sparse[v.GUID] || dense && all[v.GUID]) {
 			past[v.GUID] = true
 		}
 	}

@@ -27,9 +27,10 @@ type view struct {
 	comparing    *comparing
 	blocks       verify.Source
 	received     retention.Periods
-	earlier      uint64 // see naming.MarkEarlier
-	taken        uint64 // see naming.MarkTaken
-	quota        bool   // the dataset has one
+	earlier      uint64            // see naming.MarkEarlier
+	taken        uint64            // see naming.MarkTaken
+	gone         map[zfs.GUID]bool // see retention.Config.Gone; it is replaced, never changed
+	quota        bool              // the dataset has one
 	lastState    zfs.GUID
 	listable     *zfs.History // see Worker.listable
 	flags        string       // of the streams by which the dataset was received

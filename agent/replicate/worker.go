@@ -118,6 +118,8 @@ type pullResult struct {
 	offered bool
 	// until is Request.Until.
 	until zfs.GUID
+	// inquired is Request.Inquire.
+	inquired []zfs.GUID
 }
 
 // NewWorker returns a worker, which is idle until Run and Assign are called. The error is
@@ -146,6 +148,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Inventory: w.cfg.Inventory,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
 		NoHolds: w.l.place != "", Hold: w.cfg.Hold, Lent: w.indispensable, Clocks: w.cfg.Clocks, Earlier: w.earlier, Taken: w.taken,
+		Gone: w.goneFromSource,
 	})
 }
 

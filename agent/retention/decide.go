@@ -36,6 +36,8 @@ type input struct {
 	users map[zfs.GUID]bool
 	// inherited are the snapshots that stay in place of another replica.
 	inherited map[zfs.GUID]bool
+	// gone are snapshots of people and of other tools that the active replica has said it lacks.
+	gone map[zfs.GUID]bool
 	// policy keeps further snapshots according to their age at the time now.
 	policy policy
 	now    time.Time
@@ -115,6 +117,7 @@ const (
 	whyEarlier   = tarnv1.RetentionReason_RETENTION_REASON_EARLIER
 	whyInherited = tarnv1.RetentionReason_RETENTION_REASON_INHERITED
 	whyNamed     = tarnv1.RetentionReason_RETENTION_REASON_NAMED
+	whyOnSource  = tarnv1.RetentionReason_RETENTION_REASON_ON_SOURCE
 	whyHoldTime  = tarnv1.RetentionReason_RETENTION_REASON_HOLD_TIME
 )
 
@@ -220,8 +223,8 @@ func refusalReason(text string) reason {
 }
 
 // ownerReasons returns the reason if retention does not manage a snapshot: it belongs to a user, a
-// divergent copy or another tool, is kept by its name, is older than the adoption, or is inherited. It returns nil for a
-// snapshot that retention may remove.
+// divergent copy or another tool, is kept by its name, is older than the adoption, is inherited, or may still be on the
+// active replica. It returns nil for a snapshot that retention may remove.
 func (in input) ownerReasons(s zfs.Version) []reason {
 	switch {
 	case in.users[s.GUID] || strings.HasPrefix(s.Name, naming.UserPrefix):
@@ -230,12 +233,14 @@ func (in input) ownerReasons(s zfs.Version) []reason {
 		return []reason{{kind: whyDivergent}}
 	case in.policy.ruleForName(s) != "":
 		return []reason{{whyNamed, in.policy.ruleForName(s)}}
-	case !in.policy.removable(s):
+	case !in.policy.removable(s), in.policy.followsSource(s) && !in.following:
 		return []reason{{kind: whyForeign}}
 	case s.CreateTXG <= in.earlier && in.earlier > 0:
 		return []reason{{kind: whyEarlier}}
 	case in.inherited[s.GUID]:
 		return []reason{{kind: whyInherited}}
+	case in.policy.followsSource(s) && !in.gone[s.GUID]:
+		return []reason{{kind: whyOnSource}}
 	}
 	return nil
 }

@@ -170,6 +170,11 @@ func Kept(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time, sparse b
 			kept[guid] = true
 		}
 	}
+	for _, v := range versions {
+		if p.followsSource(v) {
+			kept[v.GUID] = true
+		}
+	}
 	return kept
 }
 

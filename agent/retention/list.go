@@ -21,7 +21,8 @@ const forever = math.MaxUint32 * time.Second
 // bases do not count as kept. Nor do those with a hold or a clone, which ZFS itself refuses to destroy.
 func (p *Pruner) List(a *tarnv1.Assignment, versions zfs.History) *tarnv1.SnapshotList {
 	in := p.inputFromAssignment(a, versions, nil, p.now(versions))
-	in.inherited = nil // an inheritance ends with the drain, so only pins count
+	in.inherited = nil                                           // an inheritance ends with the drain, so only pins count
+	in.policy.withSource = in.policy.withSource && !in.following // the active replica lists those snapshots
 	out, listed := &tarnv1.SnapshotList{Awaited: map[string]*tarnv1.StateList{}}, map[zfs.GUID]*tarnv1.ListedSnapshot{}
 	for _, v := range versions {
 		if v.Kind != zfs.KindSnapshot {

@@ -23,6 +23,8 @@ type policy struct {
 	// received identifies the snapshots that tarn received from another replica. The policy manages
 	// those too.
 	received Periods
+	// withSource keeps the snapshots of people and of other tools while the active replica has them.
+	withSource bool
 	// former has a policy for each replaced rule whose grace period has not ended.
 	former []policy
 }
@@ -36,6 +38,7 @@ type keepRule struct {
 // policyOf returns the policy that m stands for at the time now.
 func policyOf(m *tarnv1.KeepPolicy, now time.Time, received Periods) policy {
 	p := policy{claims: m.GetClaims(), received: received}
+	p.withSource = m.GetWithSource() || m.GetWithSourceUntil() != nil && now.Before(m.GetWithSourceUntil().AsTime())
 	if !now.Before(m.GetLaterClaimsAt().AsTime()) {
 		p.claims = slices.Concat(p.claims, m.GetLaterClaims())
 	}
@@ -114,9 +117,22 @@ func (p policy) removable(s zfs.Version) bool {
 	if seriesOf(s.Name) != ofOthers {
 		return naming.IsReplication(s.Name) || naming.IsMarked(s.Name)
 	}
-	claimed := slices.ContainsFunc(p.claims, func(c string) bool { return c != "" && strings.HasPrefix(s.Name, c) })
-	return claimed && !strings.HasPrefix(s.Name, "tarn") || p.received.Has(s.CreateTXG)
+	return p.claimed(s) || p.received.Has(s.CreateTXG)
 }
+
+func (p policy) claimed(s zfs.Version) bool {
+	named := slices.ContainsFunc(p.claims, func(c string) bool { return c != "" && strings.HasPrefix(s.Name, c) })
+	return named && !strings.HasPrefix(s.Name, "tarn")
+}
+
+// followsSource reports whether s stays for as long as the active replica has it. A claimed snapshot is thinned there by
+// the same rules as here.
+func (p policy) followsSource(s zfs.Version) bool {
+	return p.withSource && IsOthers(s) && !p.claimed(s)
+}
+
+// IsOthers reports whether v is a snapshot that a person or another tool has taken.
+func IsOthers(v zfs.Version) bool { return v.Kind == zfs.KindSnapshot && seriesOf(v.Name) == ofOthers }
 
 // keepsByAge reports whether the policy's rules apply to s. They apply to all removable snapshots
 // except those that a user has deleted and that remain only as an incremental base.

@@ -74,6 +74,9 @@ type Config struct {
 	Earlier func() uint64
 	// Taken is like Earlier, for snapshots that stay whatever the assignment says.
 	Taken func() uint64
+	// Gone returns the snapshots of people and of other tools that the active replica has said it lacks. It is called
+	// from any goroutine. Optional.
+	Gone func() map[zfs.GUID]bool
 	// Clocks is shared by the host's replicas. Optional.
 	Clocks *Clocks
 	// Evict ends clients' use of the named snapshots, so that they can be destroyed. Optional.
@@ -289,6 +292,9 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 	}
 	if p.cfg.Earlier != nil && (a.GetKeepsEarlier() || now.Before(a.GetKeepsEarlierUntil().AsTime())) {
 		in.earlier = p.cfg.Earlier()
+	}
+	if p.cfg.Gone != nil {
+		in.gone = p.cfg.Gone()
 	}
 	if p.cfg.Taken != nil {
 		in.earlier = max(in.earlier, p.cfg.Taken())

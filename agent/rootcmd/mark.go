@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"tarn/agent/conf"
@@ -32,9 +30,6 @@ func Mark(ctx context.Context, cfg conf.Config, names []string) (snapshots []str
 	}
 	defer storage.Close() //nolint:errcheck // its commands have ended
 	datasets, err := toMark(ctx, cfg, storage, names)
-	if err == nil {
-		err = announceMark(cfg)
-	}
 	for _, d := range datasets {
 		if d.Volume && err == nil {
 			err = zfs.FlushVolume(d.Name)
@@ -47,26 +42,6 @@ func Mark(ctx context.Context, cfg conf.Config, names []string) (snapshots []str
 		return markOnce(ctx, storage, datasets)
 	}
 	return snapshots, err
-}
-
-func announceMark(cfg conf.Config) error {
-	dir, err := os.OpenRoot(cfg.DataDir) // it belongs to the agent's user
-	if err != nil {
-		return err
-	}
-	defer dir.Close()               //nolint:errcheck // nothing is written through it
-	_ = dir.Remove(conf.MarkedFile) // creating it reports the failure
-	file, err := dir.OpenFile(conf.MarkedFile, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
-	if errors.Is(err, os.ErrExist) { // another mark has just made it
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if info, err := dir.Stat("."); err == nil {
-		owner, _ := info.Sys().(*syscall.Stat_t)
-		_ = file.Chown(int(owner.Uid), int(owner.Gid)) // the agent only reads its time
-	}
-	return file.Close()
 }
 
 func markOnce(ctx context.Context, storage hostparts.Storage, datasets []zfs.Dataset) (snapshots []string, err error) {

@@ -26,8 +26,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, err)
 		return
 	}
-	_ = json.Unmarshal([]byte(r.Header.Get(headerUnfit)), &req.unfit) // without a valid offer nothing is skipped
-	_ = json.Unmarshal([]byte(r.Header.Get(headerUntil)), &req.until) // and all is sent
+	_ = json.Unmarshal([]byte(r.Header.Get(headerUnfit)), &req.unfit)     // without a valid offer nothing is skipped
+	_ = json.Unmarshal([]byte(r.Header.Get(headerUntil)), &req.until)     // and all is sent
+	_ = json.Unmarshal([]byte(r.Header.Get(headerInquire)), &req.inquire) // and nothing is gone
 	g, err := s.grant(r, req)
 	if err = cmp.Or(err, g.Refusal); err != nil {
 		s.fail(w, err)
@@ -49,6 +50,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set(headerBlocks, string(encode(g.Blocks)))
+	if p.step.Gone != nil {
+		w.Header().Set(headerGone, string(encode(p.step.Gone)))
+	}
 	p.step.Age = s.cfg.Board.age(req.Source, p.step.To, time.Now())
 	if p.step.UpToDate() {
 		w.Header().Set(headerStep, string(encode(p.step)))
@@ -59,16 +63,13 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	s.send(w, r, req, p, src)
 }
 
-// prepare plans a step and starts its stream, which is nil if there is nothing to send. It first tries
-// the host's cached listing. It lists the dataset afresh if the cache yields no stream, or if another
-// tool takes snapshots, which the cache may lack. It retries once if a snapshot disappears meanwhile.
+// prepare plans a step and starts its stream, which is nil if there is nothing to send. It lists the dataset, because
+// anybody may have taken a snapshot, unless the receiver is still behind the last listing. It retries once if a snapshot
+// disappears meanwhile.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
-	if s.cfg.Listed != nil && req.Token == "" && req.Want == 0 {
-		if versions := s.cfg.Listed(req.Source); len(versions) > 0 && !slices.ContainsFunc(versions, naming.ToolRuns) {
-			p, src, err := s.begin(ctx, g, versions, req)
-			if err == nil && src != nil {
-				return p, src, nil
-			}
+	if b := s.takeBacklog(req); b != nil {
+		if p, src, err := s.begin(ctx, g, b, req); err == nil && src != nil {
+			return p, src, nil
 		}
 	}
 	for attempt := 0; ; attempt++ {
@@ -76,7 +77,8 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 		if err != nil {
 			return plan{}, nil, err
 		}
-		p, src, err := s.begin(ctx, g, versions, req)
+		p, src, err := s.begin(ctx, g, &backlog{versions: versions, listed: time.Now()}, req)
+		p.step.Gone = goneAmong(req.inquire, versions)
 		vanished := errors.Is(err, zfs.ErrNotExist) || errors.Is(err, zfs.ErrBaseMissing)
 		// A rename cuts a listing short, which must not make a receiver start over.
 		forked := g.InPlace != "" && (errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon))
@@ -84,6 +86,15 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 			return p, src, err
 		}
 	}
+}
+
+// goneAmong returns those of the snapshots asked that versions lack, or nil if none were asked.
+func goneAmong(asked []zfs.GUID, versions zfs.History) []zfs.GUID {
+	here := map[zfs.GUID]bool{}
+	for _, guid := range versions.GUIDs() {
+		here[guid] = true
+	}
+	return slices.DeleteFunc(slices.Clone(asked), func(guid zfs.GUID) bool { return here[guid] })
 }
 
 // list returns the versions of the granted replica, and never those of another that has taken its name.
@@ -100,7 +111,8 @@ func (s *Server) list(ctx context.Context, g Grant) ([]zfs.Version, error) {
 
 // begin chooses the step and starts zfs send. From then on, ZFS itself prevents the destruction of the
 // snapshots being sent.
-func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req pullBody) (plan, zfs.Stream, error) {
+func (s *Server) begin(ctx context.Context, g Grant, b *backlog, req pullBody) (plan, zfs.Stream, error) {
+	versions := b.versions
 	p, err := s.choose(ctx, versions, g, req)
 	// These answers make a receiver start over, so they must not come from another dataset.
 	if g.Verify != nil && (errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) || p.step.Kind == KindFull) {
@@ -121,17 +133,20 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 	if err != nil {
 		return p, nil, err
 	}
-	if naming.IsForeign(p.to.Name) && req.Want == 0 && s.pin(ctx, req.Replica, p.to, versions) {
-		s.releasePassed(ctx, req.Replica, p.base, versions)
+	if req.Want == 0 {
+		s.pinTarget(ctx, req.Replica, p, b)
 	}
 	p.step.Flags = flags.String()
 	sr := sendRequest(g, req.Token, p, flags)
-	p.step.Estimate = s.estimate(ctx, req, p, sr)
+	if !b.isBrisk() {
+		p.step.Estimate = s.estimate(ctx, req, p, sr)
+	}
 	src, err := s.cfg.Engine.Send(ctx, sr)
 	if err != nil {
 		return p, nil, fmt.Errorf("start send: %w", err)
 	}
 	s.recordStep(g, req, p)
+	s.keepBacklog(req, p, b)
 	return p, src, nil
 }
 

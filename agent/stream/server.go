@@ -102,9 +102,6 @@ type Config struct {
 	Authorize func(peerHostID, shareID, sourceReplicaID string) (Grant, error)
 	// PeerID returns the host id in the client's certificate.
 	PeerID func(*http.Request) (string, error)
-	// Listed returns the cached versions of a source replica, or nil if there are none. Optional. The
-	// result may be stale: if a send based on it fails, the server lists the dataset afresh.
-	Listed func(sourceReplicaID string) []zfs.Version
 	// Can returns the stream flags that Engine supports. Nil means none. It must not block.
 	Can func() zfs.StreamFlags
 	// Sent is called with the size of each chunk sent. It is optional and must not block.
@@ -137,10 +134,11 @@ type Server struct {
 	// instance is the answer to AskInstance.
 	instance string
 
-	mu     sync.Mutex
-	steps  map[string]map[string]position // by source and receiving replica: not settled yet
-	writes map[string]writeSearch         // by dataset
-	polled map[string]time.Time           // by peer: when its last poll began
+	mu       sync.Mutex
+	steps    map[string]map[string]position // by source and receiving replica: not settled yet
+	backlogs map[string]*backlog            // by SOURCE/RECEIVER
+	writes   map[string]writeSearch         // by dataset
+	polled   map[string]time.Time           // by peer: when its last poll began
 }
 
 // NewServer checks cfg and returns a handler; it starts nothing.
@@ -160,6 +158,7 @@ func NewServer(cfg Config) (*Server, error) {
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), slots: make(chan struct{}, cfg.MaxStreams), instance: rand.Text(),
 		buffers: newBuffers(), steps: map[string]map[string]position{}, writes: map[string]writeSearch{}, polled: map[string]time.Time{},
+		backlogs: map[string]*backlog{},
 	}
 	s.mux.HandleFunc("POST "+pathHeads, s.heads)
 	s.mux.HandleFunc("POST "+pathPull, s.pull)

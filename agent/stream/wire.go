@@ -15,6 +15,9 @@ import (
 // MaxHave limits the GUIDs in one request.
 const MaxHave = 4096
 
+// MaxInquiry limits Request.Inquire, which has to fit into a header.
+const MaxInquiry = 512
+
 // Limits on the messages and polls that one side accepts from the other.
 const (
 	maxTokenBytes  = 64 << 10         // a resume token
@@ -39,6 +42,9 @@ const (
 	headerUntil = "Tarn-Until"
 	// headerApart says that a poll's sender knows wireHead.Apart and Final, which 0.9 would refuse.
 	headerApart = "Tarn-Apart"
+	// headerInquire carries Request.Inquire, and headerGone Step.Gone.
+	headerInquire = "Tarn-Inquire"
+	headerGone    = "Tarn-Gone"
 	// headerBlocks carries Grant.Blocks beside a step.
 	headerBlocks = "Tarn-Blocks"
 	// headerLastWrite carries a LastWrite in a response that reports forked histories.
@@ -80,6 +86,8 @@ type Step struct {
 	Skipped *Skipped `json:"skipped,omitempty"`
 	// Blocks is Grant.Blocks.
 	Blocks *verify.Source `json:"-"`
+	// Gone has those of Request.Inquire that the source lacks. It is nil if the source has not looked.
+	Gone []zfs.GUID `json:"-"`
 }
 
 // UpToDate reports that there is nothing to send.
@@ -104,8 +112,9 @@ type pullBody struct {
 	// Urgent is set only in a request for digests.
 	Urgent bool `json:"urgent,omitempty"`
 
-	unfit Unfit    // from headerUnfit
-	until zfs.GUID // from headerUntil
+	unfit   Unfit      // from headerUnfit
+	until   zfs.GUID   // from headerUntil
+	inquire []zfs.GUID // from headerInquire
 }
 
 func decodePull(r io.Reader) (pullBody, error) {

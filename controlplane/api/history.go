@@ -215,6 +215,9 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 	}
 	for _, r := range activeFirst(v, share) {
 		h := &tarnv1.ReplicaHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Keep: extraspec.KeepText(share, r)}
+		if extraspec.HasOffsiteDefault(r) {
+			h.Keep = extraspec.OffsiteKeepFor(extraspec.KeepText(share, nil))
+		}
 		for _, former := range r.GetFormerKeeps() {
 			if time.Now().Before(former.GetUntil().AsTime()) && (former.GetKeptEarlier() || extraspec.Shorter(former.GetKeep(), h.GetKeep())) {
 				h.FormerKeeps = append(h.FormerKeeps, former)

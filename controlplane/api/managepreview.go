@@ -31,11 +31,15 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		return nil, err
 	}
 	share := cmd.GetCreateShare().GetShare()
+	planned := &tarnv1.Replica{Keep: req.GetKeepCopy()}
+	if req.GetOffersHost() != "" {
+		planned.Keep, planned.Offsite = cmp.Or(planned.GetKeep(), extraspec.OffsiteKeep), &tarnv1.Offsite{}
+	}
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
 		InPlace: m.GetInPlace(), Tree: m.GetTree(), Keep: extraspec.Keep(share, nil), Backup: raftfsm.IsBackup(share),
 		PoolKey:  extraspec.PoolEncryption(wanted.ExtraSpecs),
-		KeepCopy: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}),
+		KeepCopy: extraspec.Keep(share, planned),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
 	if host, _ := hostByRef(v, hostpool.Host(out.GetHost())); found != nil && found.GetObstacle() == "" && req.GetOffsite() {
@@ -50,7 +54,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	q := &tarnv1.ManageQuestion{
 		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
 		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
-		Keep: extraspec.Keep(share, &tarnv1.Replica{Keep: req.GetKeepCopy()}), Backup: raftfsm.IsBackup(share),
+		Keep: extraspec.Keep(share, planned), Backup: raftfsm.IsBackup(share),
 		PoolKey: extraspec.PoolEncryption(wanted.ExtraSpecs),
 	}
 	if there, _ := hostByRef(v, req.GetCopyHost()); there != nil && strings.HasPrefix(out.GetHost(), there.GetName()+"@") {

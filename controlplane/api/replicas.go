@@ -15,8 +15,6 @@ import (
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
 	"tarn/internal/cause"
-	"tarn/internal/extraspec"
-	"tarn/internal/hostpool"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -98,15 +96,6 @@ func requestedReplica(req *tarnv1.CreateReplicaRequest) *tarnv1.Replica {
 	}
 }
 
-// defaultKeepAt returns the policy of a new off-site copy whose share keeps snapshots by name, and "" for other replicas.
-func defaultKeepAt(v *raftfsm.View, share *tarnv1.Share, place string) string {
-	h, _ := hostByRef(v, hostpool.Host(place)) // the scheduler reports an unknown host
-	if policy := extraspec.KeepText(share, nil); h.GetOffsite() && extraspec.KeepsNames(policy) {
-		return extraspec.OffsiteKeepFor(policy)
-	}
-	return ""
-}
-
 func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequest) (*raftv1.Command, *schedule.Request, error) {
 	share, err := who.Share(v, req.GetShareId())
 	if err != nil {
@@ -150,7 +139,6 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		return nil, nil, err
 	}
 	verb.Replica.Offsite = settingsAt(v, share, onlyHost, req.GetOffsite())
-	verb.Replica.Keep = cmp.Or(verb.GetReplica().GetKeep(), defaultKeepAt(v, share, onlyHost))
 	return &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: verb}}, &schedule.Request{
 		SizeGiB:          max(share.GetSizeGib(), share.GetPendingSizeGib()),
 		ShareProto:       share.GetShareProto(),

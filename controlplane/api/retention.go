@@ -72,6 +72,10 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	if err != nil {
 		return nil, err
 	}
+	if req.GetOfShare() { // only replicas without a policy of their own are asked
+		tried = cmp.Or(tried, &tarnv1.KeepPolicy{})
+		tried.WithSource = true
+	}
 	ownPolicy := func(r *tarnv1.Replica) bool { return req.GetOfShare() && r.GetKeep() != "" }
 	replicas := slices.DeleteFunc(v.ReplicasOfShare(share.GetId()), ownPolicy)
 	out := &tarnv1.ShareRetention{

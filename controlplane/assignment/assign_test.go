@@ -318,7 +318,7 @@ func TestAtMostOneWriter(t *testing.T) {
 // every role that keeps data.
 func TestKeepFollowsTheShare(t *testing.T) {
 	f := shareOf(dr, &tarnv1.Fencing{})
-	if f.of("a").GetKeep() != nil {
+	if keep := f.of("a").GetKeep(); len(keep.GetRules()) > 0 || !keep.GetWithSource() {
 		t.Errorf("without tarn:keep: %v", f.of("a").GetKeep())
 	}
 	f.share.ExtraSpecs = map[string]string{"tarn:keep": "1h:all,30d:1d"}

@@ -126,7 +126,7 @@ func (b Balancer) loads() map[schedule.PoolRef]*poolLoad {
 // seems to have a history of its own, since its removal would be refused.
 func (l *layout) mayRebalance(rep *tarnv1.Replica) bool {
 	own, active := l.share.report(rep.GetId()).GetHistory(), l.share.report(l.owner.GetId()).GetHistory()
-	older := extraspec.Keep(l.share.Share, rep) != nil && active.GetSince().AsTime().Sub(own.GetSince().AsTime()) > 24*time.Hour
+	older := len(extraspec.Keep(l.share.Share, rep).GetRules()) > 0 && active.GetSince().AsTime().Sub(own.GetSince().AsTime()) > 24*time.Hour
 	return rep != l.owner && l.good(rep) && rep.GetSpareFor() == "" && rep.GetDisplacedInEpoch() == 0 && rep.GetManagedFrom() == "" &&
 		!older && own.GetKeptStates() <= active.GetKeptStates()
 }

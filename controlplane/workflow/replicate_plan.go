@@ -86,7 +86,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	r.specs = r.ownSpecs(t.GetExtraSpecs())
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait(), KeepCopy: r.req.GetKeepCopy()}
 	if r.to.GetOffsite() {
-		ask.KeepCopy, ask.OffersHost = cmp.Or(ask.KeepCopy, extraspec.OffsiteKeepFor(counted)), r.target()
+		ask.OffersHost = r.target()
 	}
 	if ask.Offsite = r.req.GetBackup() && r.to.GetOffsite(); r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
 		ask.TypeSpecs = typeSpecs(plan.GetShareType())

@@ -119,13 +119,19 @@ func Shorter(old, next string) bool { return storedKeep(old).beyond(storedKeep(n
 // Keep returns the retention policy of a replica, with the parts of its former policies that keep more.
 func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
 	p := storedKeep(KeepText(share, r))
-	m := p.Message()
+	if HasOffsiteDefault(r) {
+		p = offsitePolicy(r.GetKeep(), KeepText(share, nil))
+	}
+	m := cmp.Or(p.Message(), &tarnv1.KeepPolicy{})
+	m.WithSource = r.GetKeep() == "" || HasOffsiteDefault(r)
 	for _, former := range r.GetFormerKeeps() { // the last one ends last
+		if !m.GetWithSource() { // its text does not say whose it was
+			m.WithSourceUntil = former.GetUntil()
+		}
 		more := storedKeep(former.GetKeep()).beyond(p).Message()
 		if more == nil {
 			continue
 		}
-		m = cmp.Or(m, &tarnv1.KeepPolicy{})
 		for _, rule := range more.GetRules() {
 			rule.Until = former.GetUntil()
 		}

@@ -31,3 +31,17 @@ func TestRemovedRuleForNamesHasAGracePeriod(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestOffsiteDefaultReachesAsFarAsItsShare(t *testing.T) {
+	for share, want := range map[string]string{
+		"":                            OffsiteKeep,
+		"15m:all,2h:5m,48h:1h,30d:1d": OffsiteKeep,
+		"1h:all,400d:1d":              "400d:1d",
+		"200d:1h,keep:gold":           "200d:1d,365d:30d,keep:gold",
+		"10y:1w":                      "90d:1d,365d:30d,3650d:7d",
+	} {
+		if got := OffsiteKeepFor(share); got != want {
+			t.Errorf("for %q it keeps %q, want %q", share, got, want)
+		}
+	}
+}

@@ -1,10 +1,14 @@
 package extraspec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // Defaults and limits of a replica on an off-site host.
@@ -16,13 +20,41 @@ const (
 	hoursSeparator = "-"
 )
 
-// OffsiteKeepFor returns the default policy of an off-site copy: OffsiteKeep, and the rules keep:PREFIX of its share's policy.
+// OffsiteKeepFor describes what an off-site copy without a policy of its own keeps: the states of OffsiteKeep, and those of
+// its share's policy, but at most one a day. The rules need not be in an order that ParseKeep accepts.
 func OffsiteKeepFor(ofShare string) string {
-	parts := []string{OffsiteKeep}
-	for _, prefix := range storedKeep(ofShare).Prefixes {
+	var parts []string
+	p := offsitePolicy(OffsiteKeep, ofShare)
+	for _, r := range p.Rules {
+		parts = append(parts, fmt.Sprintf("%dd:%dd", r.For/day, r.Every/day))
+	}
+	for _, prefix := range p.Prefixes {
 		parts = append(parts, PrefixRule(prefix))
 	}
 	return strings.Join(parts, ",")
+}
+
+const day = 24 * time.Hour
+
+// offsitePolicy extends the stored default of an off-site copy by the rules of its share that keep more.
+func offsitePolicy(stored, ofShare string) KeepPolicy {
+	p, share := storedKeep(stored), storedKeep(ofShare)
+	for _, r := range share.Rules {
+		r = KeepRule{For: (r.For + day - 1).Truncate(day), Every: max(r.Every.Truncate(day), day)}
+		if !slices.ContainsFunc(p.Rules, func(other KeepRule) bool { return other.Covers(r) }) {
+			p.Rules = append(slices.DeleteFunc(p.Rules, r.Covers), r)
+		}
+	}
+	slices.SortStableFunc(p.Rules, func(a, b KeepRule) int { return cmp.Compare(a.For, b.For) })
+	p.Prefixes = append(p.Prefixes, share.beyond(p).Prefixes...)
+	return p
+}
+
+// HasOffsiteDefault reports whether r is an off-site copy without a policy of its own. The log stores OffsiteKeep for
+// such a copy, and 0.9 has added the share's rules keep:PREFIX.
+func HasOffsiteDefault(r *tarnv1.Replica) bool {
+	rules, _, _ := strings.Cut(r.GetKeep(), ","+PrefixRule(""))
+	return rules == OffsiteKeep && r.GetOffsite() != nil && !r.GetOffsite().GetLocal()
 }
 
 // Hours is a daily period, in minutes since midnight. It may span midnight. The zero value is the whole day.

@@ -14,8 +14,7 @@ const (
 	asNobody = "65534"
 )
 
-// The policies keep the hand-made snapshots, as the plan of tarn replicate advises.
-const groupPolicy, ownPolicy = "1h:all,40d:1d,keep:by-hand", "1h:all,400d:1d,keep:by-hand"
+const groupPolicy, ownPolicy = "1h:all,40d:1d", "1h:all,400d:1d"
 
 // setting is something that a person gives the tree tank/srv, and how users see it.
 type setting struct {
@@ -120,9 +119,11 @@ var settings = []setting{
 		sights: []sight{{eachHost, "as 1234 cat /tank/srv/ann/mail/name", ""}, {activeHost, "as 1000 cat /tank/srv/ann/mail/name", "ann/mail"}},
 	},
 	{
+		// The off-site copy of team goes on from another tool's snapshot, and so can get no earlier one.
 		name:   "hand-made snapshots",
-		before: "zfs snapshot tank/srv/team@by-hand; zfs snapshot tank/srv/hr@by-hand",
-		sights: []sight{{activeHost, "snapshot team by-hand; snapshot hr by-hand", "by-hand by-hand"}},
+		before: "zfs snapshot tank/srv/team/notes@of-notes; zfs snapshot tank/srv/hr@of-hr",
+		after:  "zfs snapshot tank/srv/team@of-team",
+		sights: []sight{{activeHost, "snapshot team/notes of-notes; snapshot hr of-hr; snapshot team of-team", "of-notes of-hr of-team"}},
 	},
 	{
 		name: "excluded dataset", datasets: []string{"cache"},

@@ -32,22 +32,6 @@ func TestPlanSaysWhoNeedsAKey(t *testing.T) {
 	}
 }
 
-func TestPlanNamesTheSnapshotsThatTheCopyThins(t *testing.T) {
-	plan := &tarnv1.ReplicatePlan{Keep: "30d:1d", Preview: &tarnv1.ManagePreview{Finding: &tarnv1.ManageFinding{
-		ThinnedSeries: []*tarnv1.SnapshotSeries{{Prefix: "before-upgrade", WholeName: true, Snapshots: 1}, {Prefix: "autosnap_", Snapshots: 48}},
-	}}}
-	for keepCopy, want := range map[string]string{
-		"":           "@before-upgrade, @autosnap_* (48 snapshots)\n  `--keep 30d:1d,keep:before-upgrade`",
-		"90d:1d":     "`--keep-copy 90d:1d,keep:before-upgrade`",
-		"36500d:all": "",
-	} {
-		var out strings.Builder
-		if (&replicateCmd{KeepCopy: keepCopy}).printThinned(&out, plan); !strings.Contains(out.String(), want) || want == "" && out.Len() > 0 {
-			t.Errorf("with %q the plan says %q", keepCopy, out.String())
-		}
-	}
-}
-
 // adoptedCopy is a replica that was made from an existing dataset.
 type adoptedCopy struct {
 	tarnv1connect.ReplicaServiceClient

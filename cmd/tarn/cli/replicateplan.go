@@ -26,7 +26,6 @@ func (c *replicateCmd) printWholePlan(ctx context.Context, a *app, req *tarnv1.R
 	}
 	printPoolKeyPlan(a.stderr, req, plan)
 	c.printHistoryPlan(a.stderr, req, plan)
-	c.printThinned(a.stderr, plan)
 	printSpacePlan(a.stderr, plan)
 	if _, err := a.shareType(ctx, plan.GetShareType()); connect.CodeOf(err) == connect.CodeNotFound {
 		fmt.Fprintf(a.stderr, "  the share type %s is created\n", plan.GetShareType())
@@ -136,7 +135,9 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	if c.offsite {
 		fmt.Fprintf(w, "  its off-site copy on %s keeps %s\n", to, policyText(cmp.Or(c.KeepCopy, extraspec.OffsiteKeepFor(policy))))
 		fmt.Fprintln(w, "  that copy may be a day behind, and is never served or promoted; `tarn replica set --help` has its settings")
-		printOffers(w, to, plan.GetPreview().GetOffers())
+		if printOffers(w, to, plan.GetPreview().GetOffers()); continuesCopy(plan) {
+			fmt.Fprintln(w, "  a dataset that it continues gets no snapshots that are older than its newest")
+		}
 		return
 	}
 	if c.KeepCopy != "" {
@@ -155,8 +156,10 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		printReach(w, req)
 	case plan.GetPreview().GetFinding().GetSnapshots() == 0:
 		fmt.Fprintf(w, "  all its files are sent to %s\n", to)
-	case c.NoHistory || strings.EqualFold(copied, extraspec.KeepNone):
+	case c.NoHistory || strings.EqualFold(c.KeepCopy, extraspec.KeepNone):
 		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", to)
+	case c.KeepCopy == "":
+		fmt.Fprintf(w, "  all its files are sent to %s, with its snapshots\n", to)
 	default:
 		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", to)
 	}

@@ -287,6 +287,18 @@ func TestMembers(t *testing.T) {
 	equal(t, ann.sh("cat f"), "late")
 }
 
+func TestClientNamesTheDirectoryOfADestroyedMember(t *testing.T) {
+	testenv.Root(t)
+	s := newShare(t)
+	s.after(1, "mkdir -m 755 bob own; chown 1000 own; echo top >f")
+	s.after(2, "rm -r bob own f")
+	done := s.restore(".", false)
+	equal(t, s.sh("ls"), "bob\nf\nown")
+	if len(done.Unread) != 1 || !errors.Is(done.Unread[0], errMayBeMember) || !strings.Contains(done.Unread[0].Error(), "/bob") {
+		t.Errorf("it names %v", done.Unread)
+	}
+}
+
 // countdown is a context that is cancelled after a number of looks.
 type countdown struct {
 	context.Context

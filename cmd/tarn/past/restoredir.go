@@ -50,9 +50,20 @@ func (c *copier) entriesOf(source entry, from string) (dir *os.File, names []str
 		dir, err = openDir(source.dir, source.name)
 		return dir, below(from, c.Path)[:1], err
 	default:
-		dir, names, err = source.list()
+		if dir, names, err = source.list(); err == nil && len(names) == 0 {
+			c.noteEmpty(source, from)
+		}
 	}
 	return dir, slices.Compact(slices.Sorted(slices.Values(append(names, c.memberNames(from)...)))), err
+}
+
+// noteEmpty names an empty directory that may stand for a member of which this machine knows nothing.
+func (c *copier) noteEmpty(source entry, from string) {
+	_, isMember := c.members[from]
+	isKnown := isMember || from == c.from.dir || len(c.memberNames(from)) > 0
+	if c.presentOnly && !isKnown && mayBeMountpoint(source) {
+		c.skip(from, errMayBeMember)
+	}
 }
 
 // memberNames returns the names in a directory that lead to members which have a state at the moment.

@@ -54,7 +54,7 @@ func unbound(path string) string {
 func (t *Tree) fromSnapshotDir() (err error) {
 	for _, dir := range ancestors(t.Path) {
 		if t.own, err = t.readSnapshotDir(dir); t.own != nil || err != nil {
-			t.findBelow = t.findSnapshotDirs
+			t.findBelow, t.presentOnly = t.findSnapshotDirs, true
 			return err
 		}
 	}
@@ -106,6 +106,12 @@ func enter(ctx context.Context, snapshots *os.File, name string) (top *os.File, 
 
 // isUnmapped reports whether an owner is the one that NFSv4 or a user namespace shows for a user that it does not know.
 func isUnmapped(uid uint32) bool { return uid == 65534 || uid == 1<<32-2 }
+
+// errMayBeMember is about a directory whose files only a server can tell.
+var errMayBeMember = errors.New("it may have been a member that has gone since: restore it as root on the server")
+
+// mayBeMountpoint reports whether an empty directory of a state is as ZFS makes one to mount a dataset.
+func mayBeMountpoint(e entry) bool { return (e.Uid == 0 || isUnmapped(e.Uid)) && e.Mode&0o022 == 0 }
 
 // findSnapshotDirs looks for members among the present directories below the path. NFS lists no mount before it is entered.
 func (t *Tree) findSnapshotDirs(ctx context.Context, depth int) error {

@@ -75,6 +75,8 @@ type Tree struct {
 	// below has the file systems below Path by their directories, and findBelow fills it down to a depth.
 	below     map[string]*fileSystem
 	findBelow func(ctx context.Context, depth int) error
+	// presentOnly means that below lacks the members that have gone, as on an NFS client.
+	presentOnly bool
 
 	mu      sync.Mutex
 	cleanup []func() error

@@ -1079,6 +1079,8 @@ const (
 	RetentionReason_RETENTION_REASON_INHERITED RetentionReason = 16
 	// The policy keeps it by its name; detail is the rule.
 	RetentionReason_RETENTION_REASON_NAMED RetentionReason = 17
+	// It is a person's or another tool's, and the active replica is not known to lack it.
+	RetentionReason_RETENTION_REASON_ON_SOURCE RetentionReason = 18
 )
 
 // Enum value maps for RetentionReason.
@@ -1102,6 +1104,7 @@ var (
 		15: "RETENTION_REASON_EARLIER",
 		16: "RETENTION_REASON_INHERITED",
 		17: "RETENTION_REASON_NAMED",
+		18: "RETENTION_REASON_ON_SOURCE",
 	}
 	RetentionReason_value = map[string]int32{
 		"RETENTION_REASON_UNSPECIFIED":   0,
@@ -1122,6 +1125,7 @@ var (
 		"RETENTION_REASON_EARLIER":       15,
 		"RETENTION_REASON_INHERITED":     16,
 		"RETENTION_REASON_NAMED":         17,
+		"RETENTION_REASON_ON_SOURCE":     18,
 	}
 )
 
@@ -6260,9 +6264,14 @@ type KeepPolicy struct {
 	LaterClaims   []string               `protobuf:"bytes,350,rep,name=later_claims,json=laterClaims,proto3" json:"later_claims,omitempty"`
 	LaterClaimsAt *timestamppb.Timestamp `protobuf:"bytes,351,opt,name=later_claims_at,json=laterClaimsAt,proto3" json:"later_claims_at,omitempty"`
 	// The rules keep:PREFIX. Hosts with the capability keeps_names obey them.
-	Prefixes      []*KeptPrefix `protobuf:"bytes,730,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Prefixes []*KeptPrefix `protobuf:"bytes,730,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	// The replica has no policy of its own. It gets every snapshot of people and of other tools, and keeps it while the
+	// active replica has it.
+	WithSource bool `protobuf:"varint,1272,opt,name=with_source,json=withSource,proto3" json:"with_source,omitempty"`
+	// A former policy had with_source. Its grace period ends at this time.
+	WithSourceUntil *timestamppb.Timestamp `protobuf:"bytes,1273,opt,name=with_source_until,json=withSourceUntil,proto3" json:"with_source_until,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *KeepPolicy) Reset() {
@@ -6326,6 +6335,20 @@ func (x *KeepPolicy) GetLaterClaimsAt() *timestamppb.Timestamp {
 func (x *KeepPolicy) GetPrefixes() []*KeptPrefix {
 	if x != nil {
 		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *KeepPolicy) GetWithSource() bool {
+	if x != nil {
+		return x.WithSource
+	}
+	return false
+}
+
+func (x *KeepPolicy) GetWithSourceUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.WithSourceUntil
 	}
 	return nil
 }
@@ -7297,10 +7320,10 @@ type ManageFinding struct {
 	Ways *Ways `protobuf:"bytes,600,opt,name=ways,proto3" json:"ways,omitempty"`
 	// The obstacle is about ways.exports, and there is no other.
 	OnlyExports bool `protobuf:"varint,601,opt,name=only_exports,json=onlyExports,proto3" json:"only_exports,omitempty"`
-	// The snapshots of people and of other tools that no rule keep:PREFIX of the copy keeps. The shortest series come
-	// first; at most 10 of thinned_series_count.
-	ThinnedSeries      []*SnapshotSeries `protobuf:"bytes,730,rep,name=thinned_series,json=thinnedSeries,proto3" json:"thinned_series,omitempty"`
-	ThinnedSeriesCount int32             `protobuf:"varint,731,opt,name=thinned_series_count,json=thinnedSeriesCount,proto3" json:"thinned_series_count,omitempty"`
+	// No longer set.
+	ThinnedSeries []*SnapshotSeries `protobuf:"bytes,730,rep,name=thinned_series,json=thinnedSeries,proto3" json:"thinned_series,omitempty"`
+	// No longer set.
+	ThinnedSeriesCount int32 `protobuf:"varint,731,opt,name=thinned_series_count,json=thinnedSeriesCount,proto3" json:"thinned_series_count,omitempty"`
 	// The topmost datasets that would be copied although their property syncoid:sync is not true; at most 10 of
 	// syncoid_skip_count.
 	SyncoidSkips     []*SyncoidSkip `protobuf:"bytes,732,rep,name=syncoid_skips,json=syncoidSkips,proto3" json:"syncoid_skips,omitempty"`
@@ -13698,14 +13721,17 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
 	"\bretrying\x18\x04 \x01(\bR\bretrying\x12&\n" +
 	"\x0ereceived_marks\x18\xe8\x02 \x01(\bR\rreceivedMarks\x12+\n" +
-	"\x11needs_full_stream\x18\x9c\x04 \x01(\bR\x0fneedsFullStream\"\xe8\x01\n" +
+	"\x11needs_full_stream\x18\x9c\x04 \x01(\bR\x0fneedsFullStream\"\xd3\x02\n" +
 	"\n" +
 	"KeepPolicy\x12'\n" +
 	"\x05rules\x18\x01 \x03(\v2\x11.tarn.v1.KeepRuleR\x05rules\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\"\n" +
 	"\flater_claims\x18\xde\x02 \x03(\tR\vlaterClaims\x12C\n" +
 	"\x0flater_claims_at\x18\xdf\x02 \x01(\v2\x1a.google.protobuf.TimestampR\rlaterClaimsAt\x120\n" +
-	"\bprefixes\x18\xda\x05 \x03(\v2\x13.tarn.v1.KeptPrefixR\bprefixes\"\x9e\x01\n" +
+	"\bprefixes\x18\xda\x05 \x03(\v2\x13.tarn.v1.KeptPrefixR\bprefixes\x12 \n" +
+	"\vwith_source\x18\xf8\t \x01(\bR\n" +
+	"withSource\x12G\n" +
+	"\x11with_source_until\x18\xf9\t \x01(\v2\x1a.google.protobuf.TimestampR\x0fwithSourceUntil\"\x9e\x01\n" +
 	"\bKeepRule\x12.\n" +
 	"\x05up_to\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04upTo\x12/\n" +
 	"\x05every\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05every\x121\n" +
@@ -14565,7 +14591,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"'REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE\x10\x12\x12%\n" +
 	"!REPLICA_ERROR_CODE_STREAM_REFUSED\x10\x13\x12)\n" +
 	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14\x12(\n" +
-	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xac\x04\n" +
+	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\xcc\x04\n" +
 	"\x0fRetentionReason\x12 \n" +
 	"\x1cRETENTION_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RETENTION_REASON_NEWEST\x10\x01\x12\x1b\n" +
@@ -14585,7 +14611,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1eRETENTION_REASON_FORMER_POLICY\x10\x0e\x12\x1c\n" +
 	"\x18RETENTION_REASON_EARLIER\x10\x0f\x12\x1e\n" +
 	"\x1aRETENTION_REASON_INHERITED\x10\x10\x12\x1a\n" +
-	"\x16RETENTION_REASON_NAMED\x10\x11*\x89\x02\n" +
+	"\x16RETENTION_REASON_NAMED\x10\x11\x12\x1e\n" +
+	"\x1aRETENTION_REASON_ON_SOURCE\x10\x12*\x89\x02\n" +
 	"\x0fDivergentReason\x12 \n" +
 	"\x1cDIVERGENT_REASON_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19DIVERGENT_REASON_FAILOVER\x10\x01\x12\x1b\n" +
@@ -15009,140 +15036,141 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	63,  // 128: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
 	155, // 129: tarn.v1.KeepPolicy.later_claims_at:type_name -> google.protobuf.Timestamp
 	64,  // 130: tarn.v1.KeepPolicy.prefixes:type_name -> tarn.v1.KeptPrefix
-	156, // 131: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	156, // 132: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	155, // 133: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
-	155, // 134: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
-	15,  // 135: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	155, // 136: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	65,  // 137: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	155, // 138: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	66,  // 139: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	155, // 140: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	155, // 141: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	69,  // 142: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	16,  // 143: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
-	155, // 144: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	68,  // 145: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	71,  // 146: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	155, // 147: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
-	155, // 148: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	155, // 149: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	116, // 150: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
-	161, // 151: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
-	73,  // 152: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
-	74,  // 153: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
-	75,  // 154: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
-	142, // 155: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
-	155, // 156: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	155, // 157: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	155, // 158: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 159: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	143, // 160: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	155, // 161: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	155, // 162: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	155, // 163: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 164: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 165: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 166: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	155, // 167: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	155, // 168: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	17,  // 169: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	144, // 170: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	155, // 171: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	155, // 172: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	18,  // 173: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	145, // 174: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	155, // 175: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	89,  // 176: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	23,  // 177: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	21,  // 178: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	22,  // 179: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	155, // 180: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	155, // 181: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	146, // 182: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	69,  // 183: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	155, // 184: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	23,  // 185: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	155, // 186: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	84,  // 187: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	155, // 188: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	88,  // 189: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	87,  // 190: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	162, // 191: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
-	155, // 192: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	129, // 193: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
-	86,  // 194: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
-	2,   // 195: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	147, // 196: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	90,  // 197: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
-	91,  // 198: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
-	155, // 199: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	148, // 200: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	155, // 201: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	155, // 202: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	96,  // 203: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
-	97,  // 204: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
-	149, // 205: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
-	156, // 206: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	156, // 207: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	24,  // 208: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	156, // 209: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	53,  // 210: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	86,  // 211: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
-	103, // 212: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	150, // 213: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	155, // 214: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	155, // 215: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	155, // 216: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	155, // 217: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	156, // 218: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
-	155, // 219: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
-	25,  // 220: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	155, // 221: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	155, // 222: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	155, // 223: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 224: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	112, // 225: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	28,  // 226: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	155, // 227: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 228: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	53,  // 229: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 230: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	27,  // 231: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	155, // 232: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	115, // 233: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
-	151, // 234: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
-	118, // 235: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
-	152, // 236: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
-	115, // 237: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
-	117, // 238: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
-	157, // 239: tarn.v1.TreeDataset.settings:type_name -> tarn.v1.OwnSettings
-	156, // 240: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
-	155, // 241: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
-	120, // 242: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
-	155, // 243: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
-	114, // 244: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
-	153, // 245: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
-	29,  // 246: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
-	155, // 247: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
-	154, // 248: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
-	127, // 249: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
-	121, // 250: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
-	155, // 251: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
-	30,  // 252: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
-	155, // 253: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
-	155, // 254: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
-	155, // 255: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
-	156, // 256: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
-	32,  // 257: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
-	35,  // 258: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
-	54,  // 259: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
-	260, // [260:260] is the sub-list for method output_type
-	260, // [260:260] is the sub-list for method input_type
-	260, // [260:260] is the sub-list for extension type_name
-	260, // [260:260] is the sub-list for extension extendee
-	0,   // [0:260] is the sub-list for field type_name
+	155, // 131: tarn.v1.KeepPolicy.with_source_until:type_name -> google.protobuf.Timestamp
+	156, // 132: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	156, // 133: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	155, // 134: tarn.v1.KeepRule.until:type_name -> google.protobuf.Timestamp
+	155, // 135: tarn.v1.KeptPrefix.until:type_name -> google.protobuf.Timestamp
+	15,  // 136: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	155, // 137: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	65,  // 138: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	155, // 139: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	66,  // 140: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	155, // 141: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	155, // 142: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	69,  // 143: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	16,  // 144: tarn.v1.DivergentCopy.reason:type_name -> tarn.v1.DivergentReason
+	155, // 145: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	68,  // 146: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	71,  // 147: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	155, // 148: tarn.v1.DivergentDetail.oldest_at:type_name -> google.protobuf.Timestamp
+	155, // 149: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	155, // 150: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	116, // 151: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	161, // 152: tarn.v1.ManageFinding.ways:type_name -> tarn.v1.Ways
+	73,  // 153: tarn.v1.ManageFinding.thinned_series:type_name -> tarn.v1.SnapshotSeries
+	74,  // 154: tarn.v1.ManageFinding.syncoid_skips:type_name -> tarn.v1.SyncoidSkip
+	75,  // 155: tarn.v1.ManageFinding.snapshot_need:type_name -> tarn.v1.SnapshotNeed
+	142, // 156: tarn.v1.OfferPlan.continued:type_name -> tarn.v1.OfferPlan.ContinuedEntry
+	155, // 157: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	155, // 158: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	155, // 159: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 160: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	143, // 161: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	155, // 162: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	155, // 163: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	155, // 164: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 165: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 166: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 167: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	155, // 168: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	155, // 169: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	17,  // 170: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	144, // 171: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	155, // 172: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	155, // 173: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	18,  // 174: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	145, // 175: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	155, // 176: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	89,  // 177: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	23,  // 178: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	21,  // 179: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	22,  // 180: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	155, // 181: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	155, // 182: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	146, // 183: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	69,  // 184: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	155, // 185: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	23,  // 186: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	155, // 187: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	84,  // 188: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	155, // 189: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	88,  // 190: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	87,  // 191: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	162, // 192: tarn.v1.Host.drain_moves:type_name -> tarn.v1.PlannedMove
+	155, // 193: tarn.v1.Host.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	129, // 194: tarn.v1.Host.integrity:type_name -> tarn.v1.PoolIntegrity
+	86,  // 195: tarn.v1.Host.sign_of_life:type_name -> tarn.v1.SignOfLife
+	2,   // 196: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	147, // 197: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	90,  // 198: tarn.v1.Pool.reservations:type_name -> tarn.v1.Reservations
+	91,  // 199: tarn.v1.Reservations.largest:type_name -> tarn.v1.Reservation
+	155, // 200: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	148, // 201: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	155, // 202: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	155, // 203: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 204: tarn.v1.UserMessage.discarded:type_name -> tarn.v1.DiscardedRecord
+	97,  // 205: tarn.v1.DiscardedRecord.keeps:type_name -> tarn.v1.DiscardedKeep
+	149, // 206: tarn.v1.DiscardedRecord.unstated_losses:type_name -> tarn.v1.DiscardedRecord.UnstatedLossesEntry
+	156, // 207: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	156, // 208: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	24,  // 209: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	156, // 210: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	53,  // 211: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	86,  // 212: tarn.v1.OwnerSilent.sign_of_life:type_name -> tarn.v1.SignOfLife
+	103, // 213: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	150, // 214: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	155, // 215: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	155, // 216: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	155, // 217: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	155, // 218: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	156, // 219: tarn.v1.User.ttl:type_name -> google.protobuf.Duration
+	155, // 220: tarn.v1.User.former_token_ends_at:type_name -> google.protobuf.Timestamp
+	25,  // 221: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	155, // 222: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	155, // 223: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	155, // 224: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 225: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	112, // 226: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	28,  // 227: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	155, // 228: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 229: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	53,  // 230: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 231: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	27,  // 232: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	155, // 233: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	115, // 234: tarn.v1.Tree.containers:type_name -> tarn.v1.TreeContainer
+	151, // 235: tarn.v1.TreeContainer.properties:type_name -> tarn.v1.TreeContainer.PropertiesEntry
+	118, // 236: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	152, // 237: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	115, // 238: tarn.v1.TreeSurvey.containers:type_name -> tarn.v1.TreeContainer
+	117, // 239: tarn.v1.TreeSurvey.left_out:type_name -> tarn.v1.LeftOutDataset
+	157, // 240: tarn.v1.TreeDataset.settings:type_name -> tarn.v1.OwnSettings
+	156, // 241: tarn.v1.Offsite.rpo:type_name -> google.protobuf.Duration
+	155, // 242: tarn.v1.Offsite.synced_at:type_name -> google.protobuf.Timestamp
+	120, // 243: tarn.v1.Offsite.deleted_snapshots:type_name -> tarn.v1.DeletedSnapshot
+	155, // 244: tarn.v1.RecoveryGoal.taken_at:type_name -> google.protobuf.Timestamp
+	114, // 245: tarn.v1.CopyLabel.tree:type_name -> tarn.v1.Tree
+	153, // 246: tarn.v1.CopyLabel.extra_specs:type_name -> tarn.v1.CopyLabel.ExtraSpecsEntry
+	29,  // 247: tarn.v1.HeldOrder.kind:type_name -> tarn.v1.HeldOrderKind
+	155, // 248: tarn.v1.HeldOrder.until:type_name -> google.protobuf.Timestamp
+	154, // 249: tarn.v1.RecordedDataset.properties:type_name -> tarn.v1.RecordedDataset.PropertiesEntry
+	127, // 250: tarn.v1.CheckRecoveryRequest.expected:type_name -> tarn.v1.ExpectedState
+	121, // 251: tarn.v1.ExpectedState.state:type_name -> tarn.v1.RecoveryGoal
+	155, // 252: tarn.v1.PoolIntegrity.clean_scrub_at:type_name -> google.protobuf.Timestamp
+	30,  // 253: tarn.v1.PoolIntegrity.data_errors:type_name -> tarn.v1.DataErrors
+	155, // 254: tarn.v1.OverdueBackup.since:type_name -> google.protobuf.Timestamp
+	155, // 255: tarn.v1.Pin.until:type_name -> google.protobuf.Timestamp
+	155, // 256: tarn.v1.QueuedPromotion.since:type_name -> google.protobuf.Timestamp
+	156, // 257: tarn.v1.Pledging.wait:type_name -> google.protobuf.Duration
+	32,  // 258: tarn.v1.DiskTrouble.fault:type_name -> tarn.v1.DiskFault
+	35,  // 259: tarn.v1.Share.FormerMemberPoliciesEntry.value:type_name -> tarn.v1.FormerMemberPolicy
+	54,  // 260: tarn.v1.DiscardedRecord.UnstatedLossesEntry.value:type_name -> tarn.v1.Loss
+	261, // [261:261] is the sub-list for method output_type
+	261, // [261:261] is the sub-list for method input_type
+	261, // [261:261] is the sub-list for extension type_name
+	261, // [261:261] is the sub-list for extension extendee
+	0,   // [0:261] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }

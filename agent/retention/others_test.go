@@ -1,7 +1,6 @@
 package retention
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"testing"
@@ -9,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -39,17 +37,26 @@ func TestNamedSnapshotsStayUntilTheGracePeriodEnds(t *testing.T) {
 	expect("newest", 0, 0)
 }
 
-func TestThinnedSeries(t *testing.T) {
+func TestOthersSnapshotsStayWhileTheSourceMayHaveThem(t *testing.T) {
+	now := time.Now()
 	var versions zfs.History
-	for _, name := range []string{"autosnap_2026-01", "autosnap_2026-02", "v2", "v2", "before-upgrade", "gold-1", "20260101", "20260202", "tarn-user-x"} {
-		versions = append(versions, zfs.Version{Kind: zfs.KindSnapshot, Name: name})
+	for i, name := range []string{"unasked", "gone", "autosnap_1", "newest"} {
+		versions = append(versions, zfs.Version{Kind: zfs.KindSnapshot, Name: name, GUID: zfs.GUID(i + 1), CreateTXG: uint64(i + 1), Creation: now})
 	}
-	policy, _ := extraspec.ParseKeep("1d:all,keep:gold")
-	var got []string
-	for _, s := range ThinnedSeries(policy.Message(), versions) {
-		got = append(got, fmt.Sprint(s.GetPrefix(), " ", s.GetWholeName(), " ", s.GetSnapshots()))
-	}
-	if want := []string{"before-upgrade true 1", "20 false 2", "autosnap_ false 2", "v2 true 2"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	for name, c := range map[string]struct {
+		keep      *tarnv1.KeepPolicy
+		following bool
+		going     []string
+	}{
+		"copy":          {&tarnv1.KeepPolicy{WithSource: true}, true, []string{"gone"}},
+		"promoted copy": {&tarnv1.KeepPolicy{WithSource: true}, false, nil},
+		"claim":         {&tarnv1.KeepPolicy{WithSource: true, Claims: []string{"autosnap_"}}, false, []string{"autosnap_1"}},
+		"grace":         {&tarnv1.KeepPolicy{WithSourceUntil: timestamppb.New(now.Add(time.Hour))}, true, []string{"gone"}},
+		"own policy":    {&tarnv1.KeepPolicy{WithSourceUntil: timestamppb.New(now)}, true, []string{"unasked", "gone", "autosnap_1"}},
+	} {
+		in := input{versions: versions, following: c.following, policy: policyOf(c.keep, now, Always), now: now, gone: map[zfs.GUID]bool{2: true}}
+		if got := names(in.decide().destroy); !slices.Equal(got, c.going) {
+			t.Errorf("%s: %q go, want %q", name, got, c.going)
+		}
 	}
 }

@@ -1,0 +1,47 @@
+package replicate
+
+import (
+	"slices"
+
+	"tarn/agent/retention"
+	"tarn/agent/stream"
+	"tarn/zfs"
+)
+
+// A copy keeps the snapshots of people and of other tools until its source says that it lacks them. Each pull asks about
+// some. The answers are not stored on disk: without one a snapshot stays.
+
+// nextInquiry returns the snapshots about which the next pull asks. They take turns if there are too many for one.
+func (w *Worker) nextInquiry() (guids []zfs.GUID) {
+	others := slices.DeleteFunc(slices.Clone(w.s.f.versions), func(v zfs.Version) bool { return !retention.IsOthers(v) })
+	for i := range min(len(others), stream.MaxInquiry) {
+		guids = append(guids, others[(w.upkeep.inquired+i)%len(others)].GUID)
+	}
+	return guids
+}
+
+// noteGone records the source's answer to the inquiry of a pull.
+func (w *Worker) noteGone(r pullResult) {
+	if r.step.Gone == nil {
+		return
+	}
+	w.upkeep.inquired += len(r.inquired)
+	before, gone := w.goneFromSource(), map[zfs.GUID]bool{}
+	for _, v := range w.s.f.versions {
+		if before[v.GUID] {
+			gone[v.GUID] = true
+		}
+	}
+	for _, guid := range r.inquired {
+		gone[guid] = slices.Contains(r.step.Gone, guid)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.view.gone = gone
+}
+
+func (w *Worker) goneFromSource() map[zfs.GUID]bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.view.gone
+}
