@@ -124,7 +124,10 @@ func (w *Worker) hear(ctx context.Context, job pullJob, step stream.Step, req *z
 			return verify.Notes{Known: true}
 		case step.Kind == stream.KindFull:
 			return verify.Filled(*from, time.Now())
-		case from == nil:
+		case step.Kind == stream.KindBookmark && job.volumes:
+			n.Bookmarked = head
+		}
+		if from == nil {
 			return n
 		}
 		return n.Hearing(*from, head, job.first, time.Now())

@@ -59,6 +59,7 @@ type comparing struct {
 	urgent bool
 	// besideTool is set for a routine comparison of a backup.
 	besideTool bool
+	bookmarked uint64 // see verify.Notes
 	cancel     context.CancelFunc
 	done       chan comparisonResult // buffered
 	// turn and expected are set once it reads.
@@ -127,7 +128,7 @@ func (w *Worker) startComparison(ctx context.Context) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	c := &comparing{goal: goal, urgent: need == verify.NeedUrgent, cancel: cancel, done: make(chan comparisonResult, 1)}
-	c.besideTool = !c.urgent && w.s.kind() != ""
+	c.besideTool, c.bookmarked = !c.urgent && w.s.kind() != "", w.s.proof.notes.Bookmarked
 	req, raw := w.request(do(doPull)), w.s.a.GetEncrypted()
 	req.Token, m.running = "", c
 	w.readers.Go(func() {
@@ -190,6 +191,9 @@ func (c *comparing) candidates(versions zfs.History) (guids []zfs.GUID) {
 		}
 		list = slices.DeleteFunc(list, func(v zfs.Version) bool { return v.CreateTXG < from.CreateTXG })
 	} else {
+		if later := versions.After(zfs.GUID(c.bookmarked)); len(later) > 0 { // an earlier one says nothing about that step
+			list = later
+		}
 		slices.Reverse(list)
 		others := slices.DeleteFunc(slices.Clone(list), c.prefers)
 		list = append(slices.DeleteFunc(list, func(v zfs.Version) bool { return !c.prefers(v) }), others...)
@@ -232,6 +236,9 @@ func (w *Worker) handleComparison(r comparisonResult) {
 		}
 		if !compared.Damaged(last) {
 			notes, last.EqualAt = notes.Compared(r.Blocks, r.recordSize), now
+			if _, later := s.f.versions.After(zfs.GUID(notes.Bookmarked)).Find(r.snapshot); later {
+				notes.Bookmarked = 0
+			}
 		}
 		w.log.Info("compared with the source", "result", r.Result, "snapshot", r.snapshot, "objects", r.Objects)
 	case w.isObstacle(r.err):

@@ -339,6 +339,7 @@ func TestChoiceOfTheSnapshotToCompare(t *testing.T) {
 	}{
 		{&comparing{}, []zfs.GUID{4, 3, 1, 5, 2}},
 		{&comparing{besideTool: true}, []zfs.GUID{5, 2, 4, 3, 1}},
+		{&comparing{besideTool: true, bookmarked: 2}, []zfs.GUID{5, 4, 3}},
 		{&comparing{goal: comparisonGoal{doubt: 3}}, []zfs.GUID{3, 4, 5}},
 	} {
 		if got := c.how.candidates(versions); !slices.Equal(got, c.want) {

@@ -191,3 +191,13 @@ func spanText(d time.Duration) string {
 	}
 	return s
 }
+
+// Leisure returns the factor, 1 to 4, by which the interval between retention runs may be stretched
+// for a long history, which each run lists several times. The number of recent snapshots that are kept
+// grows by the same factor.
+func Leisure(a *tarnv1.Assignment, versions int) int {
+	if !KeepsHistory(a.GetKeep()) {
+		return 1
+	}
+	return min(1+versions/64, 4)
+}

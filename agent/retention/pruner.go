@@ -339,16 +339,6 @@ func bookmarked(versions zfs.History, peers []string, since time.Time) map[zfs.G
 	return set
 }
 
-// Leisure returns the factor, 1 to 4, by which the interval between retention runs may be stretched
-// for a long history, which each run lists several times. The number of recent snapshots that are kept
-// grows by the same factor.
-func Leisure(a *tarnv1.Assignment, versions int) int {
-	if !KeepsHistory(a.GetKeep()) {
-		return 1
-	}
-	return min(1+versions/64, 4)
-}
-
 // now returns the time against which snapshot ages are measured.
 func (p *Pruner) now(versions zfs.History) time.Time {
 	wall := p.cfg.Clocks.now()

@@ -17,6 +17,8 @@ const (
 	// obstaclePause is how long an obstacle counts. A copy that is in doubt waits only for doubtPause, unless it would read much.
 	obstaclePause = 24 * time.Hour
 	doubtPause    = 5 * time.Minute
+	// bookmarkPeriod is the longest period of a copy with Notes.Bookmarked. syncoid causes such a step in each run.
+	bookmarkPeriod = 7 * 24 * time.Hour
 )
 
 // Need says how soon a copy has to be compared.
@@ -45,6 +47,9 @@ func (s Standing) Need(now time.Time) Need {
 	due, pause := false, obstaclePause
 	if s.Notes.Doubt != 0 && !s.Obstacle().GetSourceUnreadable() {
 		pause = doubtPause
+	}
+	if s.Notes.Bookmarked != 0 {
+		period = min(period, bookmarkPeriod)
 	}
 	switch {
 	case order != nil && !proto.Equal(order, s.Last.GetOrder()):

@@ -26,6 +26,9 @@ type Notes struct {
 	// Doubt is the GUID of the last snapshot that arrived before increments which may spoil files, or 0. A number that names no
 	// snapshot, such as the createtxg of older programs, stands for the newest.
 	Doubt uint64 `json:"doubt,omitempty"`
+	// Bookmarked is the GUID of the last snapshot of a backup whose successor was sent from a bookmark, until a later one
+	// has been compared. Another tool's `zfs receive -F` can leave the bookmark of a discarded state, with no trace of that.
+	Bookmarked uint64 `json:"bookmarked,omitempty"`
 
 	// Since is when the copy first heard from a source that can compare. New means that this was its first transfer.
 	Since time.Time `json:"since,omitzero"`
@@ -128,7 +131,7 @@ func (n Notes) Promoted(term uint64, suspect bool) Notes {
 	if !n.Known {
 		n.Unwatched = term
 	}
-	n.Blocks, n.Former, n.Doubt = zfs.Blocks{Smallest: n.Smallest}, false, 0
+	n.Blocks, n.Former, n.Doubt, n.Bookmarked = zfs.Blocks{Smallest: n.Smallest}, false, 0, 0
 	return n
 }
 

@@ -112,6 +112,7 @@ func TestNeed(t *testing.T) {
 		return &tarnv1.Comparison{Obstacle: &tarnv1.ComparisonObstacle{At: ago(age), SourceReplicaId: source}}
 	}
 	old, doubt := Notes{Since: now.Add(-100 * day)}, Notes{Doubt: 5}
+	bookmarked := Notes{Since: old.Since, Bookmarked: 5}
 	for name, c := range map[string]struct {
 		notes  Notes
 		last   *tarnv1.Comparison
@@ -124,6 +125,8 @@ func TestNeed(t *testing.T) {
 		"a source of 0.9":       {Notes{}, nil, 90 * day, nil, NeedNone},
 		"within the period":     {old, last(equal, 89*day, 1), 90 * day, nil, NeedNone},
 		"after the period":      {old, last(equal, 90*day, 1), 90 * day, nil, NeedRoutine},
+		"sent from a bookmark":  {bookmarked, last(equal, 7*day, 1), 90 * day, nil, NeedRoutine},
+		"and again soon after":  {bookmarked, last(equal, 6*day, 1), 90 * day, nil, NeedNone},
 		"the clock went back":   {old, last(equal, -400*day, 1), 90 * day, nil, NeedRoutine},
 		"unchanged":             {old, last(equal, 900*day, 7), 90 * day, nil, NeedNone},
 		"off":                   {old, nil, 0, nil, NeedNone},

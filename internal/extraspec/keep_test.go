@@ -28,7 +28,7 @@ func TestReplicaHasItsOwnPolicy(t *testing.T) {
 }
 
 func TestKeepReachesAgents(t *testing.T) {
-	if keepOf(map[string]string{"tarn:rpo": "1s"}) != nil {
+	if got := keepOf(map[string]string{"tarn:rpo": "1s"}); len(got.GetRules()) > 0 || !got.GetWithSource() {
 		t.Error("a type without tarn:keep has a policy")
 	}
 	got := keepOf(map[string]string{KeepKey: "1h:all, 24h:1h,claim:autosnap_"})
