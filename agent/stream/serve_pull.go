@@ -34,6 +34,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, err)
 		return
 	}
+	if len(s.slots) == cap(s.slots) && req.until != 0 && g.Spare != nil {
+		g.Spare(req.until) // the receiver's next instant needs it after the wait
+	}
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
