@@ -77,7 +77,7 @@ func TestDeletionGivesOnlyADatasetInPlaceBack(t *testing.T) {
 			}
 			for range 2 {
 				n.do(&raftv1.DeleteShare{Id: "s"})
-				if got := n.getReplica("s-r1").GetStatus(); got != c.status {
+				if got := n.getReplica("s-r1"); got.GetStatus() != c.status || got.GetStaysUnexported() != c.keeps {
 					t.Errorf("the owner is %v, want %v", got, c.status)
 				}
 			}

@@ -44,6 +44,12 @@ func (tx *txn) changeKeep(s *tarnv1.Share, old, asked *tarnv1.Replica, now bool)
 	next := proto.CloneOf(old)
 	next.Keep, next.OwnKeep = asked.GetKeep(), asked.GetOwnKeep()
 	tx.replaceKeep(next, extraspec.KeepText(s, old), extraspec.KeepText(s, next), now)
+	// A policy of its own also thins other tools' snapshots, even if it has the text of the share's.
+	becomesOwn := old.GetKeep() == "" && next.GetKeep() != "" && next.GetKeep() == extraspec.KeepText(s, old)
+	if becomesOwn && !now && tx.s.minVersion >= Version15 {
+		until := timestamppb.New(tx.now.AsTime().Add(extraspec.KeepGrace))
+		next.FormerKeeps = append(next.FormerKeeps, &tarnv1.FormerKeep{Keep: next.GetKeep(), Until: until})
+	}
 	return tx.saveReplica(old, next), nil
 }
 

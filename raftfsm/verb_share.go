@@ -348,7 +348,9 @@ func (tx *txn) endShare(s *tarnv1.Share, force, keeps bool) *Error {
 		tx.orderReturn(s, owner)
 		tx.removeReplica(owner)
 	default:
-		tx.markUnmanaging(owner)
+		next := tx.changeReplica(tx.markUnmanaging(owner))
+		next.StaysUnexported = true
+		tx.putReplica(next)
 	}
 	return nil
 }

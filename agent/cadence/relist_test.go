@@ -42,7 +42,7 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 			if newest := e.snaps[len(e.snaps)-1]; seen.Head != newest {
 				t.Errorf("%s: head %+v, want %+v", what, seen.Head, newest)
 			}
-			if listed := c.Listed("r"); listed[len(listed)-1] != seen.Head {
+			if all := listed(c, "r"); all[len(all)-1] != seen.Head {
 				t.Errorf("%s: the list ends with %+v", what, listed[len(listed)-1])
 			}
 		}
@@ -60,7 +60,7 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 		tick("written to after that", true, 0)
 		time.Sleep(relist)
 		tick("after a time", true, 1)
-		if n := len(c.Listed("r")); n != len(e.snaps) {
+		if n := len(listed(c, "r")); n != len(e.snaps) {
 			t.Errorf("%d listed of %d", n, len(e.snaps))
 		}
 	})
@@ -125,7 +125,7 @@ func TestReadsBackWhatIsThere(t *testing.T) {
 	if err := c.tick(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if seen, _ := c.Tracking("r"); seen.Head != (zfs.Version{}) || seen.Taken != 0 || len(c.Listed("r")) != 0 {
+	if seen, _ := c.Tracking("r"); seen.Head != (zfs.Version{}) || seen.Taken != 0 || len(listed(c, "r")) != 0 {
 		t.Errorf("%+v of a snapshot that is gone", seen)
 	}
 }
@@ -139,4 +139,11 @@ func (f *forgetful) Snapshot(ctx context.Context, names ...string) error {
 	defer f.mu.Unlock()
 	f.snaps = nil
 	return err
+}
+
+// listed returns the versions in the catalog of a tracked replica.
+func listed(c *Cadence, replica string) zfs.History {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.all[replica].Catalog.Versions()
 }

@@ -78,6 +78,16 @@ func (o Original) inheritedRights() []string {
 	return slices.DeleteFunc([]string{zfs.PropSetuid, zfs.PropDevices}, func(name string) bool { return !o.rights || o.Props[name] != "" })
 }
 
+// ForgetExports changes the record of an adopted dataset, so that GiveBack leaves sharenfs and sharesmb off.
+func ForgetExports(ctx context.Context, e Engine, d zfs.Dataset) error {
+	before, err := OriginalOf(d)
+	if err != nil || d.Local(naming.MarkWas) == "" {
+		return err
+	}
+	before.Props[zfs.PropShareNFS], before.Props[zfs.PropShareSMB] = off, off
+	return e.Set(ctx, d.Name, map[string]string{naming.MarkWas: before.String()})
+}
+
 // String encodes o as the value of naming.MarkWas.
 func (o Original) String() string {
 	v := url.Values{"path": {o.Path}}

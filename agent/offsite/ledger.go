@@ -51,6 +51,8 @@ type Entry struct {
 	Rules []Rule `json:"rules,omitempty"`
 	// Prefixes are the same for the rules keep:PREFIX.
 	Prefixes []string `json:"prefixes,omitempty"`
+	// WithSource is the same for KeepPolicy.with_source.
+	WithSource bool `json:"with_source,omitempty"`
 	// Snapshots has the ids of users' snapshots, with the deleted ones that may still be here.
 	Snapshots map[string]bool `json:"snapshots,omitempty"`
 	// Heads are samples of the newest snapshot, oldest first. At most the first is older than the hold time.

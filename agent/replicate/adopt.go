@@ -178,6 +178,11 @@ func (w *Worker) giveBack(ctx context.Context) error {
 	if w.s.f.ds != nil && !w.s.marked(w.s.f.marks) {
 		d = w.s.f.former.Dataset
 	}
+	if w.s.a.GetStaysUnexported() {
+		if err := datasethome.ForgetExports(ctx, w.cfg.Engine, d); err != nil {
+			return err
+		}
+	}
 	d, err := w.home().GiveBack(ctx, d, cmp.Or(name, d.Name))
 	if err == nil && datasethome.WasMounted(d) {
 		err = w.home().Mount(ctx, d.Name)

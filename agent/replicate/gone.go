@@ -20,7 +20,8 @@ func (w *Worker) nextInquiry() (guids []zfs.GUID) {
 	return guids
 }
 
-// noteGone records the source's answer to the inquiry of a pull.
+// noteGone records the source's answer to the inquiry of a pull. A rename there can cut a listing short, so a snapshot is
+// gone only after the second such answer; until then its entry is false.
 func (w *Worker) noteGone(r pullResult) {
 	if r.step.Gone == nil {
 		return
@@ -28,12 +29,16 @@ func (w *Worker) noteGone(r pullResult) {
 	w.upkeep.inquired += len(r.inquired)
 	before, gone := w.goneFromSource(), map[zfs.GUID]bool{}
 	for _, v := range w.s.f.versions {
-		if before[v.GUID] {
-			gone[v.GUID] = true
+		if isSure, wasMissed := before[v.GUID]; wasMissed {
+			gone[v.GUID] = isSure
 		}
 	}
 	for _, guid := range r.inquired {
-		gone[guid] = slices.Contains(r.step.Gone, guid)
+		if _, wasMissed := gone[guid]; slices.Contains(r.step.Gone, guid) {
+			gone[guid] = wasMissed
+		} else {
+			delete(gone, guid)
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -58,14 +58,23 @@ func (s *Server) keepBacklog(req pullBody, p plan, b *backlog) {
 }
 
 // pinTarget pins the snapshot of a step if another tool may destroy it. That costs a transaction group, so most of a run of short
-// steps go without: each is the base for an instant only, and Settle pins the one at which a receiver has stopped.
-func (s *Server) pinTarget(ctx context.Context, receiver string, p plan, b *backlog) {
-	if !naming.IsForeign(p.to.Name) || b.isBrisk() && time.Since(b.pinned) < pinEvery {
-		return
+// steps go without: each is the base for a moment only. It then returns the function to call if the step lasts longer.
+func (s *Server) pinTarget(ctx context.Context, receiver string, p plan, b *backlog) (pinLate func()) {
+	if !naming.IsForeign(p.to.Name) {
+		return nil
+	}
+	if b.isBrisk() && time.Since(b.pinned) < pinEvery {
+		return func() {
+			for _, v := range []zfs.Version{p.base, p.to} {
+				if v.Kind == zfs.KindSnapshot {
+					s.pin(context.WithoutCancel(ctx), receiver, v, b.versions)
+				}
+			}
+		}
 	}
 	b.pinned = time.Now()
 	if !s.pin(ctx, receiver, p.to, b.versions) {
-		return
+		return nil
 	}
 	passed := b.versions
 	if b.held.GUID != 0 && b.held.GUID != p.base.GUID {
@@ -74,4 +83,5 @@ func (s *Server) pinTarget(ctx context.Context, receiver string, p plan, b *back
 	s.releasePassed(ctx, receiver, p.base, passed)
 	b.held = p.to
 	b.held.UserRefs++
+	return nil
 }

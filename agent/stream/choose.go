@@ -15,6 +15,8 @@ type plan struct {
 	step Step
 	base zfs.Version // zero for full streams
 	to   zfs.Version
+	// pinLate is the result of Server.pinTarget.
+	pinLate func()
 }
 
 // choose picks the next step for a receiver that has the GUIDs in have, newest first. versions are the

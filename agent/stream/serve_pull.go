@@ -62,6 +62,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
+	if p.pinLate != nil {
+		defer time.AfterFunc(briskStep, p.pinLate).Stop()
+	}
 	req.Plain = req.Plain && !g.Raw && !g.Confidential
 	s.send(w, r, req, p, src)
 }
@@ -137,7 +140,7 @@ func (s *Server) begin(ctx context.Context, g Grant, b *backlog, req pullBody) (
 		return p, nil, err
 	}
 	if req.Want == 0 {
-		s.pinTarget(ctx, req.Replica, p, b)
+		p.pinLate = s.pinTarget(ctx, req.Replica, p, b)
 	}
 	p.step.Flags = flags.String()
 	sr := sendRequest(g, req.Token, p, flags)

@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
+	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -23,6 +24,8 @@ type core struct {
 	placer *placer
 	lives  *observe.Lives
 	orders orders
+	// deleting is held from the last check of a copy until its deletion is in the log.
+	deleting loop.Turn
 	// asCaller calls this node's services with the rights of the request in the context.
 	asCaller *client.Client
 }

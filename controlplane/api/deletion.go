@@ -42,7 +42,7 @@ const maxLookedFor = 8
 // copyCheck has the checks before the deletion of a copy. It belongs to one request, and asks each host only once.
 type copyCheck struct {
 	containerCheck
-	looked bool
+	looked, hasTurn bool
 	// vanished has the ids of the active replicas whose datasets their host has just not found.
 	vanished []string
 }
@@ -56,7 +56,21 @@ func (c *copyCheck) check(ctx context.Context, v *raftfsm.View, r *tarnv1.Replic
 	}
 	err := c.beforeDeletion(ctx, v, r)
 	looking.Wait()
-	return cmp.Or(err, ctx.Err(), c.checkNotLastData(v, r))
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return err
+	}
+	if !c.hasTurn { // two copies that are deleted at once must not stand in for each other
+		c.deleting.Lock()
+		c.hasTurn = true
+	}
+	return c.checkNotLastData(c.State.View(), r)
+}
+
+// end is called when the deletion is in the log, or has failed.
+func (c *copyCheck) end() {
+	if c.hasTurn {
+		c.deleting.Unlock()
+	}
 }
 
 // lookForSource returns the active replicas in place that have no snapshot now. People destroy such datasets by hand,

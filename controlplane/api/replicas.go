@@ -368,6 +368,7 @@ func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKee
 // DeleteReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) DeleteReplica(ctx context.Context, req *tarnv1.DeleteReplicaRequest) (*tarnv1.Empty, error) {
 	who, checks := gate.From(ctx), copyCheck{containerCheck: containerCheck{core: s.core, patience: deletionPatience}}
+	defer checks.end()
 	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		r, err := who.Replica(v, req.GetId())
 		if err == nil && !req.GetForce() && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {

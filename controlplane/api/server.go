@@ -19,6 +19,7 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/controlplane/reconcile"
 	"tarn/internal/dial"
+	"tarn/internal/loop"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/raftfsm"
@@ -173,6 +174,7 @@ func New(cfg Config) (http.Handler, error) {
 		return nil, fmt.Errorf("draw a secret: %w", err)
 	}
 	c := &core{Config: cfg, placer: newPlacer(cfg.State, cfg.Soft), lives: observe.NewLives(secret), asCaller: nestedClient(mux)}
+	c.deleting = loop.NewTurn()
 	g := gate.New(gate.Config{
 		State: cfg.State, Policies: cfg.Policies, Limit: cfg.Limit, Audit: cfg.Audit, Measure: cfg.Measure, Logger: cfg.Logger,
 		Behind: c.behind, Nodes: cfg.Nodes, Person: cfg.Person, Keystone: cfg.Keystone, KeystoneCache: cfg.KeystoneCache,

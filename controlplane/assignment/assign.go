@@ -116,6 +116,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		RemovalCheck:     r.GetRemovalCheck(),
 		Pledge:           f.pledgeOrder(r),
 		Pins:             r.GetPins(),
+		StaysUnexported:  r.GetStaysUnexported(),
 	}
 	f.fillProof(a, r)
 	f.fillSettings(a, r)

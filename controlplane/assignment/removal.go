@@ -24,7 +24,7 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 		}
 		if o.GetGiveBack() {
 			a := out[len(out)-1]
-			a.Role, a.KeepUnsent = tarnv1.Role_ROLE_RELEASING, false
+			a.Role, a.KeepUnsent, a.StaysUnexported = tarnv1.Role_ROLE_RELEASING, false, true
 			a.Keep = extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}) // its policy went with the share
 		}
 		if o.GetSource() {

@@ -31,7 +31,13 @@ func (r *round) expire(s *shareFacts) {
 		}
 	}
 	for _, rep := range s.replicas {
-		if rep.GetId() != s.owner() && !deleting(rep) && !s.waitsForMirror() && !raftfsm.Unmanaging(rep.GetStatus()) {
+		switch {
+		case rep.GetId() == s.owner(), deleting(rep), s.waitsForMirror(), raftfsm.Unmanaging(rep.GetStatus()):
+		case r.view.KeepsDataset(s.Share) && rep.GetManagedFrom() != "": // after a failover it is the person's original
+			r.propose(&raftv1.Command{Verb: &raftv1.Command_UnmanageReplica{UnmanageReplica: &raftv1.UnmanageReplica{
+				Id: rep.GetId(), ExpectedRevision: rep.GetRevision(),
+			}}})
+		default:
 			r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
 				Id: rep.GetId(), ExpectedRevision: rep.GetRevision(),
 			}}})

@@ -111,7 +111,12 @@ func isUnmapped(uid uint32) bool { return uid == 65534 || uid == 1<<32-2 }
 var errMayBeMember = errors.New("it may have been a member that has gone since: restore it as root on the server")
 
 // mayBeMountpoint reports whether an empty directory of a state is as ZFS makes one to mount a dataset.
-func mayBeMountpoint(e entry) bool { return (e.Uid == 0 || isUnmapped(e.Uid)) && e.Mode&0o022 == 0 }
+func mayBeMountpoint(e entry) bool {
+	var above unix.Stat_t
+	isSquashed := unix.Fstat(int(e.dir.Fd()), &above) == nil && above.Uid == e.Uid // its clients' directories have that owner
+	isRoots := e.Uid == 0 || isUnmapped(e.Uid) && !isSquashed
+	return isRoots && e.Mode&0o022 == 0
+}
 
 // findSnapshotDirs looks for members among the present directories below the path. NFS lists no mount before it is entered.
 func (t *Tree) findSnapshotDirs(ctx context.Context, depth int) error {

@@ -887,6 +887,8 @@ type Assignment struct {
 	OneInstant bool `protobuf:"varint,540,opt,name=one_instant,json=oneInstant,proto3" json:"one_instant,omitempty"`
 	// Idle members need no snapshot in an instant. It is unset while the leader or a host of the group runs 0.9.
 	IdleInstants bool `protobuf:"varint,840,opt,name=idle_instants,json=idleInstants,proto3" json:"idle_instants,omitempty"`
+	// With ROLE_RELEASING: see Replica.stays_unexported.
+	StaysUnexported bool `protobuf:"varint,880,opt,name=stays_unexported,json=staysUnexported,proto3" json:"stays_unexported,omitempty"`
 	// The share has tarn:pool_encryption: its replicas inherit the keys of their pools, unless they have their own.
 	PoolKey bool `protobuf:"varint,541,opt,name=pool_key,json=poolKey,proto3" json:"pool_key,omitempty"`
 	// What tarn:copy_key says. It is never set for a backup, or on an off-site host.
@@ -1376,6 +1378,13 @@ func (x *Assignment) GetOneInstant() bool {
 func (x *Assignment) GetIdleInstants() bool {
 	if x != nil {
 		return x.IdleInstants
+	}
+	return false
+}
+
+func (x *Assignment) GetStaysUnexported() bool {
+	if x != nil {
+		return x.StaysUnexported
 	}
 	return false
 }
@@ -6928,7 +6937,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
 	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\x12\"\n" +
-	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\xe6\x15\n" +
+	"\funknown_host\x18\x9a\x03 \x01(\bR\vunknownHost\"\x92\x16\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -7007,7 +7016,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"reusesHead\x12 \n" +
 	"\vone_instant\x18\x9c\x04 \x01(\bR\n" +
 	"oneInstant\x12$\n" +
-	"\ridle_instants\x18\xc8\x06 \x01(\bR\fidleInstants\x12\x1a\n" +
+	"\ridle_instants\x18\xc8\x06 \x01(\bR\fidleInstants\x12*\n" +
+	"\x10stays_unexported\x18\xf0\x06 \x01(\bR\x0fstaysUnexported\x12\x1a\n" +
 	"\bpool_key\x18\x9d\x04 \x01(\bR\apoolKey\x125\n" +
 	"\vkey_copying\x18\xe6\x06 \x01(\x0e2\x13.tarn.v1.KeyCopyingR\n" +
 	"keyCopying\x12G\n" +

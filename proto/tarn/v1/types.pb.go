@@ -5199,6 +5199,8 @@ type Replica struct {
 	DamagedGuid uint64 `protobuf:"fixed64,451,opt,name=damaged_guid,json=damagedGuid,proto3" json:"damaged_guid,omitempty"`
 	// The epoch in which that order holds.
 	DamagedInEpoch uint64 `protobuf:"varint,452,opt,name=damaged_in_epoch,json=damagedInEpoch,proto3" json:"damaged_in_epoch,omitempty"`
+	// Stored only: its dataset is given back because the share was deleted, so its former exports do not return.
+	StaysUnexported bool `protobuf:"varint,880,opt,name=stays_unexported,json=staysUnexported,proto3" json:"stays_unexported,omitempty"`
 	// Set while tarn deletes the replica by its own choice. Its host destroys nothing until the check has passed.
 	RemovalCheck *RemovalCheck `protobuf:"bytes,480,opt,name=removal_check,json=removalCheck,proto3" json:"removal_check,omitempty"`
 	// The snapshots that it keeps in place of a replica that tarn has removed. Responses leave them out.
@@ -5584,6 +5586,13 @@ func (x *Replica) GetDamagedInEpoch() uint64 {
 		return x.DamagedInEpoch
 	}
 	return 0
+}
+
+func (x *Replica) GetStaysUnexported() bool {
+	if x != nil {
+		return x.StaysUnexported
+	}
+	return false
 }
 
 func (x *Replica) GetRemovalCheck() *RemovalCheck {
@@ -13585,7 +13594,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\x8f\x14\n" +
+	"replicated\"\xbb\x14\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -13642,7 +13651,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0eplacement_wait\x18\xbc\x03 \x01(\tR\rplacementWait\x125\n" +
 	"\tintegrity\x18\xc2\x03 \x01(\v2\x16.tarn.v1.PoolIntegrityR\tintegrity\x12\"\n" +
 	"\fdamaged_guid\x18\xc3\x03 \x01(\x06R\vdamagedGuid\x12)\n" +
-	"\x10damaged_in_epoch\x18\xc4\x03 \x01(\x04R\x0edamagedInEpoch\x12;\n" +
+	"\x10damaged_in_epoch\x18\xc4\x03 \x01(\x04R\x0edamagedInEpoch\x12*\n" +
+	"\x10stays_unexported\x18\xf0\x06 \x01(\bR\x0fstaysUnexported\x12;\n" +
 	"\rremoval_check\x18\xe0\x03 \x01(\v2\x15.tarn.v1.RemovalCheckR\fremovalCheck\x12!\n" +
 	"\x04pins\x18\xe1\x03 \x03(\v2\f.tarn.v1.PinR\x04pins\x12D\n" +
 	"\x10queued_promotion\x18\xe2\x03 \x01(\v2\x18.tarn.v1.QueuedPromotionR\x0fqueuedPromotion\x12D\n" +
