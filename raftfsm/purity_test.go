@@ -21,6 +21,7 @@ var allowedImports = map[string]bool{
 	"google.golang.org/protobuf/types/known/durationpb": true, "google.golang.org/protobuf/types/known/timestamppb": true,
 	"google.golang.org/protobuf/reflect/protoreflect": true,
 	"tarn/internal/extraspec":                         true, "tarn/internal/promotion": true, "tarn/internal/cause": true, "tarn/proto/tarn/v1": true, "tarn/proto/tarn/raft/v1": true,
+	"tarn/internal/release": true,
 }
 
 var forbiddenCalls = map[string]bool{

@@ -43,7 +43,7 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 				t.Errorf("%s: head %+v, want %+v", what, seen.Head, newest)
 			}
 			if all := listed(c, "r"); all[len(all)-1] != seen.Head {
-				t.Errorf("%s: the list ends with %+v", what, listed[len(listed)-1])
+				t.Errorf("%s: the list ends with %+v", what, all[len(all)-1])
 			}
 		}
 		tick("first", true, 1)

@@ -51,7 +51,7 @@ func TestSharesGetSpecsOfTheirOwn(t *testing.T) {
 		t.Fatalf("%v, %v", preview, err)
 	}
 	c := preview.GetChanges()[0]
-	if len(c.GetChanges()) != 2 || c.GetChanges()[1].GetKey() != "tarn:rpo" || c.GetChanges()[1].GetTo() != "5s" ||
+	if len(c.GetChanges()) != 3 || c.GetChanges()[2].GetKey() != "tarn:rpo" || c.GetChanges()[2].GetTo() != "5s" ||
 		!slices.Equal(c.GetKeptKeys(), []string{"tarn:squash"}) || len(c.GetObstacles()) != 0 || len(c.GetUnmet()) != 2 {
 		t.Errorf("preview: %v", c)
 	}

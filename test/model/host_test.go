@@ -13,7 +13,6 @@ import (
 
 	"tarn/agent/naming"
 	"tarn/agent/replicate"
-	"tarn/agent/retention"
 	"tarn/zfs"
 )
 
@@ -280,7 +279,7 @@ func (b *box) show(d *dataset) zfs.Dataset {
 		out.User[k] = zfs.Property{Value: v, Source: zfs.SourceLocal}
 	}
 	if roleNames[d.role] == roleReplica { // no other tool takes snapshots
-		out.User["tarn:received"] = zfs.Property{Value: retention.Always.String(), Source: zfs.SourceLocal}
+		out.User["tarn:received"] = zfs.Property{Value: "0-", Source: zfs.SourceLocal}
 	}
 	return out
 }
