@@ -95,6 +95,7 @@ func TestForcedPromotionDoesNotWaitForADestroyedMember(t *testing.T) {
 	}
 }
 
+// The second destroy waits until the new owner has released the hold that it had as a copy.
 func TestForcedPromotionEndsWhenNoHostHasAMember(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s tree a s1 s2 manual
@@ -103,9 +104,9 @@ func TestForcedPromotionEndsWhenNoHostHasAMember(t *testing.T) {
 		3s off s1
 		0s boot s1
 		2s force a s2
-		0s slow-member a/m 1m
-		0s await
-		1s zfs-destroy a/m
+		0s cut s1 s2
+		90s zfs-destroy a/m
+		0s mend-links
 		2s force a s1
 		70s expect-members a
 	`)
