@@ -114,6 +114,7 @@ func (w *world) createTreeFor(args []string, req *tarnv1.ReplicateDatasetRequest
 	}
 	res := w.replicate(req)
 	if isDistant { // with the default RPO it would rest for hours
+		w.oracle.service.factsOf(res.GetShare()).hadCopy = true
 		req := &tarnv1.SetReplicaOffsiteRequest{Id: res.GetReplica().GetId(), Offsite: &tarnv1.Offsite{Rpo: durationpb.New(time.Minute)}}
 		if _, err := ask(w, w.api.Replicas.SetReplicaOffsite, req); err != nil {
 			return err
