@@ -277,6 +277,7 @@ func TestLostZoneWithATree(t *testing.T) {
 func (c *cluster) loseNewDataset(top string, copied *tarnv1.Replica) {
 	c.t.Helper()
 	c.must("group", "snapshot", "users", "--name", "earlier", "--wait") // reading the files has changed their access times
+	c.must("replica", "resync", copied.GetId(), "--wait")               // a round follows that snapshot, and no member is to be ahead
 	dead := c.killZone("az2")
 	c.must("zone", "failover", "az2", "--yes", "--reason", "power cut")
 	c.on("agent2", "zfs", "create", "-o", "canmount=noauto", top+"/bob")
