@@ -43,11 +43,14 @@ func TestCursorsOfAReplacedHistoryGo(t *testing.T) {
 				if err = errors.Join(err, fs.Bookmark(ctx, seen.Head.FullName(), dataset+"#"+cursor)); c.ownAfter {
 					round()
 				}
-				otherTool := func() {
+				otherTool := func() { // it may run on the goroutine of the cadence
+					var err error
 					if c.foreignAfter {
-						err = errors.Join(err, fs.Snapshot(ctx, dataset+"@other"))
+						err = fs.Snapshot(ctx, dataset+"@other")
 					}
-					err = errors.Join(err, fs.DestroySnapshots(ctx, dataset, seen.Head.Name))
+					if err = errors.Join(err, fs.DestroySnapshots(ctx, dataset, seen.Head.Name)); err != nil {
+						t.Error(err)
+					}
 				}
 				if c.inRound {
 					cadence.cfg.Engine = &beforeSnapshot{fs, sync.OnceFunc(otherTool), c.failsOnce}

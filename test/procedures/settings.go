@@ -37,7 +37,7 @@ type sites int
 
 const (
 	everywhere sites = iota
-	// kernelOnly is for features that zfs-fuse lacks, and fuseOnly for those that need a further server.
+	// kernelOnly is for features that zfs-fuse lacks, and fuseOnly for those that take emulated servers too long.
 	kernelOnly
 	fuseOnly
 )
@@ -153,7 +153,7 @@ var settings = []setting{
 		access:      []access{{former, "", nothing}, {former, "team", nothing}},
 	},
 	{
-		name:   "local copy",
+		name: "local copy", site: fuseOnly,
 		after:  "tarn setup --pool usb; until tarn pool list | grep -q usb; do sleep 1; done; tarn replicate -r tank/srv --to s1#usb",
 		sights: []sight{{activeHost, "copies | grep -c '#usb in_sync'", "1"}},
 	},
