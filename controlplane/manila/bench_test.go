@@ -62,39 +62,52 @@ func BenchmarkManilaReplicaList(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "lists/s")
 }
 
-// BenchmarkManilaFirstPage lists ten records of a share that has 50 snapshots, and of one that has 500.
+// BenchmarkManilaFirstPage lists ten records of each kind, among 50 shares with a snapshot each, and among 500.
 func BenchmarkManilaFirstPage(b *testing.B) {
+	lists := []string{"shares/detail", "snapshots/detail", "share-replicas/detail", "share_instances", "snapshot-instances/detail"}
 	for _, n := range []int{50, 500} {
-		s := newServer(b)
-		op := s.Operator()
-		share, _ := s.AddPromotableShare(op)
-		limits := &tarnv1.QuotaLimits{Limits: map[string]int64{"snapshots": -1, "snapshot_gigabytes": -1}}
-		s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: &raftv1.PutQuota{Limits: limits}}})
-		for i := range n {
-			snapshot := &tarnv1.Snapshot{Id: uuid.NewString(), ShareId: share.GetId(), Name: fmt.Sprint("snapshot", i)}
-			instances := map[string]string{}
-			for _, r := range s.FSM.View().ReplicasOfShare(share.GetId()) {
-				instances[r.GetId()] = uuid.NewString()
-			}
-			s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_CreateSnapshot{CreateSnapshot: &raftv1.CreateSnapshot{Snapshot: snapshot, InstanceIds: instances}}})
-		}
-		user, err := op.Operator.CreateUser(b.Context(), &tarnv1.CreateUserRequest{Name: "client", Role: "operator"})
+		s := serverWithShares(b, n)
+		user, err := s.Operator().Operator.CreateUser(b.Context(), &tarnv1.CreateUserRequest{Name: "client", Role: "operator"})
 		if err != nil {
 			b.Fatal(err)
 		}
 		web := apitest.HTTPClient(b, s.AnonymousTLS())
-		req := httptest.NewRequest(http.MethodGet, "https://"+s.Addr+"/v2/snapshots/detail?limit=10", nil)
-		req.RequestURI = ""
-		req.Header.Set("X-Auth-Token", user.GetToken())
-		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			for b.Loop() {
-				res, err := web.Do(req)
-				if err != nil || res.StatusCode != http.StatusOK {
-					b.Fatal(res, err)
+		for _, list := range lists {
+			req := httptest.NewRequest(http.MethodGet, "https://"+s.Addr+"/v2/"+list+"?limit=10", nil)
+			req.RequestURI = ""
+			req.Header.Set("X-Auth-Token", user.GetToken())
+			req.Header.Set("X-OpenStack-Manila-API-Version", "2.95")
+			b.Run(fmt.Sprint(list, "/", n), func(b *testing.B) {
+				for b.Loop() {
+					res, err := web.Do(req)
+					if err != nil || res.StatusCode != http.StatusOK {
+						b.Fatal(res, err)
+					}
+					_, _ = io.Copy(io.Discard, res.Body) // the next request reports a broken connection
+					res.Body.Close()
 				}
-				_, _ = io.Copy(io.Discard, res.Body) // the next request reports a broken connection
-				res.Body.Close()
-			}
-		})
+			})
+		}
 	}
+}
+
+// serverWithShares returns a server with n shares that have a snapshot each.
+func serverWithShares(b *testing.B, n int) *server {
+	s := newServer(b)
+	op, unlimited := s.Operator(), &tarnv1.QuotaLimits{Limits: map[string]int64{}}
+	for _, name := range []string{"shares", "gigabytes", "share_replicas", "replica_gigabytes", "snapshots", "snapshot_gigabytes"} {
+		unlimited.Limits[name] = -1
+	}
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: &raftv1.PutQuota{Limits: unlimited}}})
+	s.AddHost("one", "one")
+	kind := s.AddShareType(op, "readable")
+	for i := range n {
+		share := s.AddShare(op, kind, fmt.Sprint("share", i))
+		create := &raftv1.CreateSnapshot{
+			Snapshot:    &tarnv1.Snapshot{Id: uuid.NewString(), ShareId: share.GetId()},
+			InstanceIds: map[string]string{s.Fencing(share).GetOwnerReplicaId(): uuid.NewString()},
+		}
+		s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_CreateSnapshot{CreateSnapshot: create}})
+	}
+	return s
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 
-	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -59,29 +58,43 @@ func (i instance) rulesStatus() string {
 }
 
 func listInstances(ctx context.Context, c *call) (reply, error) {
+	l := listing[instance]{next: func(limit int32, token string) ([]instance, string, int32, error) {
+		page, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: c.who.AllProjects, Limit: limit, PageToken: token})
+		if err != nil {
+			return nil, "", 0, err
+		}
+		found, err := withShares(ctx, c, page.GetReplicas())
+		return found, page.GetNextPageToken(), page.GetTotal(), err
+	}}
+	if !c.hasOnly() {
+		l.keep = func(i instance) bool { return (&query{c: c}).exportedAt(i.GetExportLocations()) }
+	}
+	return instanceDetail.list(c, "share_instances", "share_instances_links", l)
+}
+
+// withShares adds its share to each of at most maxPage replicas.
+func withShares(ctx context.Context, c *call, replicas []replica) (all []instance, err error) {
+	if len(replicas) == 0 {
+		return nil, nil
+	}
+	var ids []string
+	for _, r := range replicas {
+		ids = append(ids, r.GetShareId())
+	}
 	shares := map[string]*tarnv1.Share{}
 	for _, deleted := range []bool{false, true} {
-		req := &tarnv1.ListSharesRequest{AllProjects: c.who.AllProjects, IsSoftDeleted: deleted}
-		for page, err := range client.Pages(ctx, c.api.shares.ListShares, req) {
-			if err != nil {
-				return reply{}, err
-			}
-			for _, s := range page.GetShares() {
-				shares[s.GetId()] = s
-			}
+		page, err := c.api.shares.ListShares(ctx, &tarnv1.ListSharesRequest{AllProjects: c.who.AllProjects, IsSoftDeleted: deleted, Ids: ids})
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range page.GetShares() {
+			shares[s.GetId()] = s
 		}
 	}
-	return instanceDetail.list(c, "share_instances", "share_instances_links", listing[instance]{
-		keep: func(i instance) bool { return (&query{c: c}).exportedAt(i.GetExportLocations()) },
-		next: func(limit int32, token string) ([]instance, string, int32, error) {
-			page, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: c.who.AllProjects, Limit: limit, PageToken: token})
-			var out []instance
-			for _, r := range page.GetReplicas() {
-				out = append(out, instance{r, shares[r.GetShareId()]})
-			}
-			return out, page.GetNextPageToken(), page.GetTotal(), err
-		},
-	})
+	for _, r := range replicas {
+		all = append(all, instance{r, shares[r.GetShareId()]})
+	}
+	return all, nil
 }
 
 func showInstance(ctx context.Context, c *call) (reply, error) {
