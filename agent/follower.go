@@ -23,8 +23,7 @@ import (
 )
 
 const (
-	// pollWait is the longest wait of a long poll for assignments. Each poll waits a random time
-	// between half and all of it.
+	// pollWait is the longest wait of a long poll.
 	pollWait = 30 * time.Second
 	// pollGrace is added to the poll's wait to get the call's timeout.
 	pollGrace = 10 * time.Second
@@ -37,6 +36,9 @@ const (
 	// restoreLeap is half of raftfsm.RestoredGap. Only a restore of the control plane raises a revision by so much.
 	restoreLeap = 1 << 31
 )
+
+// pollTime returns the wait of one long poll. It is random, so that the hosts do not ask together.
+func pollTime() time.Duration { return pollWait/2 + rand.N(pollWait/2) }
 
 // follower polls the host's assignments and applies them to the lease, the workers and the purges.
 type follower struct {
@@ -170,7 +172,7 @@ func (f *follower) register(ctx context.Context) error {
 // poll makes one long poll and applies the answer. With changes false, as after a failure, it requests
 // the full set of assignments instead of a delta.
 func (f *follower) poll(ctx context.Context, changes bool) error {
-	hang := pollWait/2 + rand.N(pollWait/2)
+	hang := pollTime()
 	known := f.assigned.Revision
 	var since uint64
 	if known == 0 { // a lagging node's answer would revoke rights resumed from the previous agent

@@ -55,6 +55,7 @@ type plane struct {
 	wantFull    bool
 	forgotten   bool // answers that it knows no host
 	inquiry     *tarnv1.Inquiry
+	announced   *tarnv1.Inquiry // the last one that AwaitInquiry has seen
 	answer      *tarnv1.InquiryAnswer
 	purges      []*tarnv1.PurgeOrder // of every host
 	revoked     *tarnv1.Revocations

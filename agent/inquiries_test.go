@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -48,5 +49,40 @@ func TestRetentionPreview(t *testing.T) {
 	}
 	if list, err := h.storage.Versions(t.Context(), root); err != nil || len(list) != 4 {
 		t.Errorf("afterwards %v, %v", list, err)
+	}
+}
+
+// AwaitInquiry ends as soon as a question is open.
+func (p *plane) AwaitInquiry(ctx context.Context, _ *tarnv1.AwaitInquiryRequest) (*tarnv1.AwaitInquiryResponse, error) {
+	for {
+		p.mu.Lock()
+		asked, changed := p.inquiry != p.announced, p.changed
+		p.announced = p.inquiry
+		p.mu.Unlock()
+		if asked {
+			return &tarnv1.AwaitInquiryResponse{Asked: true}, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func TestAQuestionWaitsForNoRegularReport(t *testing.T) {
+	p := newPlane()
+	h := newHost(t, p, newCA(t), "a")
+	h.cfg.ReportInterval = time.Minute
+	h.start()
+	for _, id := range []string{"one", "two", "three"} {
+		if answer := p.ask(t, &tarnv1.Inquiry{Id: id}); answer.GetId() != id {
+			t.Errorf("question %s got %v", id, answer)
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if last := p.reports[len(p.reports)-1]; last.GetSentAt().AsTime().Sub(p.reports[0].GetSentAt().AsTime()) >= 2*h.cfg.ReportInterval {
+		t.Error("the questions have waited for regular reports")
 	}
 }

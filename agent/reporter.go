@@ -3,12 +3,12 @@ package agent
 import (
 	"context"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/assignments"
@@ -24,13 +24,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-const (
-	// coalesce is how long changes are collected into one report.
-	coalesce = 100 * time.Millisecond
-	// Questions come with the answers to reports. One about a dataset is followed by others, while its clients may be locked out.
-	// So for attentionSpan the host reports every attentionEvery.
-	attentionSpan, attentionEvery = 5 * time.Minute, 250 * time.Millisecond
-)
+// coalesce is how long changes are collected into one report.
+const coalesce = 100 * time.Millisecond
 
 // reporter sends the host's state to the leader: changes promptly, and a full report every interval.
 // It passes the contents of the responses on to the other components.
@@ -55,12 +50,27 @@ type reporter struct {
 	leader      leadersReports
 	// mends is set once a report had text that is not UTF-8, such as a path in an error of ZFS.
 	mends bool
-	// examined is when the host was last asked about a dataset.
-	examined time.Time
 }
 
 // Run sends reports and answers the leader's inquiries until ctx ends.
-func (r *reporter) Run(ctx context.Context) error { return loop.RunAll(ctx, r.send, r.inquiries.Run) }
+func (r *reporter) Run(ctx context.Context) error {
+	return loop.RunAll(ctx, r.send, r.listen, r.inquiries.Run)
+}
+
+// listen triggers a report as soon as the leader has a question, which comes with the answer to that. While it fails,
+// questions wait for the next regular report.
+func (r *reporter) listen(ctx context.Context) error {
+	for ctx.Err() == nil {
+		wait := pollTime()
+		resp, err := r.control.AwaitInquiry(ctx, &tarnv1.AwaitInquiryRequest{HostId: r.control.host, MaxWait: durationpb.New(wait)})
+		if err != nil {
+			_ = loop.Sleep(ctx, wait)
+		} else if resp.GetAsked() {
+			r.news.Send()
+		}
+	}
+	return nil
+}
 
 // send is the report loop. It runs until ctx ends.
 func (r *reporter) send(ctx context.Context) error {
@@ -102,11 +112,7 @@ func (r *reporter) send(ctx context.Context) error {
 		// If the leader still wants a full report, for example because this one was incomplete, try
 		// again with the next change.
 		failing, full, next = false, want, r.leader.due(next)
-		pause := time.Until(next)
-		if time.Since(r.examined) < attentionSpan {
-			pause = min(pause, attentionEvery)
-		}
-		timer.Reset(pause)
+		timer.Reset(time.Until(next))
 	}
 }
 
@@ -147,9 +153,6 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		r.peers.revoke(resp.GetRevocations())
 		r.inquiries.Sent(req.GetAnswers())
 		r.inquiries.Ask(resp.GetInquiries())
-		if slices.ContainsFunc(resp.GetInquiries(), func(q *tarnv1.Inquiry) bool { return q.GetManage() != nil }) {
-			r.examined = time.Now()
-		}
 		r.ring.Follow(resp.GetGossip())
 		r.clients.note(resp.GetConnections()...)
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -147,9 +148,28 @@ func (s *agentService) awaitRevision(ctx context.Context, req *tarnv1.Assignment
 		case <-timer:
 			return false, nil
 		case <-ctx.Done():
-			return false, connect.NewError(connect.CodeUnavailable, errors.New("the poll was cut short, ask again"))
+			return false, pollCutShort()
 		}
 	}
+}
+
+// AwaitInquiry implements tarnv1connect.AgentServiceHandler.
+func (s *agentService) AwaitInquiry(ctx context.Context, req *tarnv1.AwaitInquiryRequest) (*tarnv1.AwaitInquiryResponse, error) {
+	if err := cmp.Or(gate.From(ctx).SpeaksFor(req.GetHostId()), s.checkLeading()); err != nil {
+		return nil, err
+	}
+	select {
+	case <-s.Soft.NewlyAsked(req.GetHostId()):
+		return &tarnv1.AwaitInquiryResponse{Asked: true}, nil
+	case <-time.After(req.GetMaxWait().AsDuration()):
+		return &tarnv1.AwaitInquiryResponse{}, nil
+	case <-ctx.Done():
+		return nil, pollCutShort()
+	}
+}
+
+func pollCutShort() error {
+	return connect.NewError(connect.CodeUnavailable, errors.New("the poll was cut short, ask again"))
 }
 
 // Report implements tarnv1connect.AgentServiceHandler.

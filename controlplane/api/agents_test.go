@@ -62,16 +62,35 @@ func TestRegisterWritesOnlyNews(t *testing.T) {
 	}
 }
 
+func TestAQuestionEndsThePollOfItsHost(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	id, agent := s.storage("one", "az1")
+	otherID, other := s.storage("two", "az2")
+	go s.Soft.Ask(t.Context(), id, &tarnv1.Inquiry{}) //nolint:errcheck // it ends with the test
+	res, err := agent.AwaitInquiry(t.Context(), &tarnv1.AwaitInquiryRequest{HostId: id, MaxWait: durationpb.New(time.Minute)})
+	if err != nil || !res.GetAsked() {
+		t.Fatalf("the host that was asked got %v, %v", res, err)
+	}
+	if res, err = agent.AwaitInquiry(t.Context(), &tarnv1.AwaitInquiryRequest{HostId: id}); err != nil || res.GetAsked() {
+		t.Errorf("its next poll got %v, %v", res, err)
+	}
+	if res, err = other.AwaitInquiry(t.Context(), &tarnv1.AwaitInquiryRequest{HostId: otherID}); err != nil || res.GetAsked() {
+		t.Errorf("another host got %v, %v", res, err)
+	}
+}
+
 func TestAgentsSpeakForThemselvesOnly(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
 	_, agent := s.storage("one", "az1")
 	other, _ := s.storage("two", "az2")
 	for name, err := range map[string]error{
-		"Register":    second(agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: apitest.HostRecord(other, "x", "az1")})),
-		"Assignments": second(agent.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: other})),
-		"Report":      second(agent.Report(t.Context(), &tarnv1.ReportRequest{HostId: other, SessionId: "first"})),
-		"RenewLease":  second(agent.RenewLease(t.Context(), &tarnv1.RenewLeaseRequest{HostId: other, SessionId: "first"})),
+		"Register":     second(agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: apitest.HostRecord(other, "x", "az1")})),
+		"Assignments":  second(agent.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: other})),
+		"Report":       second(agent.Report(t.Context(), &tarnv1.ReportRequest{HostId: other, SessionId: "first"})),
+		"AwaitInquiry": second(agent.AwaitInquiry(t.Context(), &tarnv1.AwaitInquiryRequest{HostId: other})),
+		"RenewLease":   second(agent.RenewLease(t.Context(), &tarnv1.RenewLeaseRequest{HostId: other, SessionId: "first"})),
 	} {
 		if connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("%s: %v", name, err)

@@ -2,11 +2,9 @@ package api
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
@@ -34,7 +32,7 @@ func (s *messages) ListEvents(ctx context.Context, req *tarnv1.ListEventsRequest
 		case <-timer.C:
 			return out, nil
 		case <-ctx.Done():
-			return nil, connect.NewError(connect.CodeUnavailable, errors.New("the poll was cut short, ask again"))
+			return nil, pollCutShort()
 		}
 	}
 }

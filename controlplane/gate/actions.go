@@ -99,6 +99,7 @@ func catalogue() []row {
 		{procedure: tarnv1connect.AgentServiceRegisterProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceAssignmentsProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceReportProcedure, machines: agent | Offsite},
+		{procedure: tarnv1connect.AgentServiceAwaitInquiryProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceRenewLeaseProcedure, machines: agent | Offsite},
 		{procedure: tarnv1connect.AgentServiceLeaveProcedure, machines: agent},
 		{procedure: tarnv1connect.OperatorServiceHelloProcedure, machines: ControlNode},

@@ -36,6 +36,10 @@ func addAgentRules(r rules) {
 		c.id("host_id", m.GetHostId())
 		c.span("max_wait", m.GetMaxWait(), 0, longestPoll)
 	})
+	on(r, func(c *checker, m *tarnv1.AwaitInquiryRequest) {
+		c.id("host_id", m.GetHostId())
+		c.span("max_wait", m.GetMaxWait(), 0, longestPoll)
+	})
 	on(r, func(c *checker, m *tarnv1.ReportRequest) {
 		c.id("host_id", m.GetHostId())
 		c.required("session_id", m.GetSessionId())

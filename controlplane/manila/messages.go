@@ -53,7 +53,7 @@ func listMessages(ctx context.Context, c *call) (reply, error) {
 		},
 		less: order,
 	}
-	if c.hasOnly() {
+	if c.wantsNewest() {
 		l.newest = func(limit int32) ([]message, int32, error) {
 			page, err := c.api.messages.ListMessages(ctx, &tarnv1.ListMessagesRequest{AllProjects: c.who.AllProjects, Limit: limit, NewestFirst: true})
 			return page.GetMessages(), page.GetTotal(), err

@@ -55,6 +55,12 @@ func (c *call) hasOnly(names ...string) bool {
 	return true
 }
 
+// wantsNewest is hasOnly for a query that may also spell out the default order, newest first.
+func (c *call) wantsNewest(names ...string) bool {
+	key, down, err := (&query{c: c}).order("created_at")
+	return err == nil && key == "created_at" && down && c.hasOnly(append(names, "sort_key", "sort_dir")...)
+}
+
 // read returns up to limit records from offset on, and the total number of records. With keep or less
 // it has to fetch all pages.
 func (l listing[T]) read(limit, offset int) (out []T, total int, err error) {

@@ -80,7 +80,7 @@ func listSnapshots(v view[snapshot]) func(context.Context, *call) (reply, error)
 				return page.GetSnapshots(), page.GetNextPageToken(), page.GetTotal(), err
 			},
 		}
-		if c.hasOnly("share_id", "name", "status") && !q.none {
+		if c.wantsNewest("share_id", "name", "status") && !q.none {
 			l.newest = func(limit int32) ([]snapshot, int32, error) {
 				first := proto.CloneOf(req)
 				first.Limit, first.NewestFirst = limit, true

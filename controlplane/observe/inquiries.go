@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/loop"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -42,6 +43,7 @@ func (s *State) Ask(ctx context.Context, hostID string, question *tarnv1.Inquiry
 		return nil, err
 	}
 	defer s.drop(q)
+	s.NewlyAsked(hostID).Send()
 	select {
 	case a, ok := <-q.answer:
 		if !ok {
@@ -51,6 +53,12 @@ func (s *State) Ask(ctx context.Context, hostID string, question *tarnv1.Inquiry
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for host %s: %w", hostID, ctx.Err())
 	}
+}
+
+// NewlyAsked returns the signal that Ask sends for each question to a host.
+func (s *State) NewlyAsked(hostID string) loop.Signal {
+	signal, _ := s.newlyAsked.LoadOrStore(hostID, loop.NewSignal())
+	return signal.(loop.Signal)
 }
 
 func (s *State) open(q *asked) error {

@@ -21,7 +21,7 @@ func TestKernelTreeLastWrites(t *testing.T) {
 		uncounted := fmt.Sprintf("for d in mail www; do zfs get -Hp -o value written %s/many/u0/$d | grep -x 0; done", s.poolOf("agent1"))
 		return errors.Join(writeMapped("/srv/e/u0/mail/file", "late"), s.try("", logged), s.try("", uncounted))
 	})
-	s.move("agent2")
+	s.move()
 	s.must(<-written)
 	s.sh("", "grep late /srv/f/many/u0/mail/file; grep late /srv/f/many/u0/www/file")
 }

@@ -579,6 +579,104 @@ func (x *Revocations) GetDigest() []byte {
 	return nil
 }
 
+type AwaitInquiryRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	HostId string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	// How long to wait for a question, 0 to 60 s.
+	MaxWait       *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitInquiryRequest) Reset() {
+	*x = AwaitInquiryRequest{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitInquiryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitInquiryRequest) ProtoMessage() {}
+
+func (x *AwaitInquiryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitInquiryRequest.ProtoReflect.Descriptor instead.
+func (*AwaitInquiryRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *AwaitInquiryRequest) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *AwaitInquiryRequest) GetMaxWait() *durationpb.Duration {
+	if x != nil {
+		return x.MaxWait
+	}
+	return nil
+}
+
+type AwaitInquiryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if max_wait has passed without a question.
+	Asked         bool `protobuf:"varint,1,opt,name=asked,proto3" json:"asked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitInquiryResponse) Reset() {
+	*x = AwaitInquiryResponse{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitInquiryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitInquiryResponse) ProtoMessage() {}
+
+func (x *AwaitInquiryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitInquiryResponse.ProtoReflect.Descriptor instead.
+func (*AwaitInquiryResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *AwaitInquiryResponse) GetAsked() bool {
+	if x != nil {
+		return x.Asked
+	}
+	return false
+}
+
 type AssignmentsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	HostId        string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
@@ -596,7 +694,7 @@ type AssignmentsRequest struct {
 
 func (x *AssignmentsRequest) Reset() {
 	*x = AssignmentsRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[6]
+	mi := &file_tarn_v1_agent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +706,7 @@ func (x *AssignmentsRequest) String() string {
 func (*AssignmentsRequest) ProtoMessage() {}
 
 func (x *AssignmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[6]
+	mi := &file_tarn_v1_agent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +719,7 @@ func (x *AssignmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignmentsRequest.ProtoReflect.Descriptor instead.
 func (*AssignmentsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AssignmentsRequest) GetHostId() string {
@@ -680,7 +778,7 @@ type AssignmentsResponse struct {
 
 func (x *AssignmentsResponse) Reset() {
 	*x = AssignmentsResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[7]
+	mi := &file_tarn_v1_agent_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +790,7 @@ func (x *AssignmentsResponse) String() string {
 func (*AssignmentsResponse) ProtoMessage() {}
 
 func (x *AssignmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[7]
+	mi := &file_tarn_v1_agent_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +803,7 @@ func (x *AssignmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignmentsResponse.ProtoReflect.Descriptor instead.
 func (*AssignmentsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AssignmentsResponse) GetRevision() uint64 {
@@ -906,7 +1004,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[8]
+	mi := &file_tarn_v1_agent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -918,7 +1016,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[8]
+	mi := &file_tarn_v1_agent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -931,7 +1029,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Assignment) GetReplicaId() string {
@@ -1444,7 +1542,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	mi := &file_tarn_v1_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1456,7 +1554,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[9]
+	mi := &file_tarn_v1_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1469,7 +1567,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Inheritance) GetUpTo() *timestamppb.Timestamp {
@@ -1502,7 +1600,7 @@ type RootDirectory struct {
 
 func (x *RootDirectory) Reset() {
 	*x = RootDirectory{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[10]
+	mi := &file_tarn_v1_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1612,7 @@ func (x *RootDirectory) String() string {
 func (*RootDirectory) ProtoMessage() {}
 
 func (x *RootDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[10]
+	mi := &file_tarn_v1_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1625,7 @@ func (x *RootDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootDirectory.ProtoReflect.Descriptor instead.
 func (*RootDirectory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RootDirectory) GetRevision() uint64 {
@@ -1570,7 +1668,7 @@ type Source struct {
 
 func (x *Source) Reset() {
 	*x = Source{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[11]
+	mi := &file_tarn_v1_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1680,7 @@ func (x *Source) String() string {
 func (*Source) ProtoMessage() {}
 
 func (x *Source) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[11]
+	mi := &file_tarn_v1_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1693,7 @@ func (x *Source) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Source.ProtoReflect.Descriptor instead.
 func (*Source) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Source) GetReplicaId() string {
@@ -1651,7 +1749,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[12]
+	mi := &file_tarn_v1_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1761,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[12]
+	mi := &file_tarn_v1_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1774,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Peer) GetReplicaId() string {
@@ -1779,7 +1877,7 @@ type CloneSource struct {
 
 func (x *CloneSource) Reset() {
 	*x = CloneSource{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[13]
+	mi := &file_tarn_v1_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1889,7 @@ func (x *CloneSource) String() string {
 func (*CloneSource) ProtoMessage() {}
 
 func (x *CloneSource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[13]
+	mi := &file_tarn_v1_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1902,7 @@ func (x *CloneSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneSource.ProtoReflect.Descriptor instead.
 func (*CloneSource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CloneSource) GetShareId() string {
@@ -1854,7 +1952,7 @@ type WantedSnapshot struct {
 
 func (x *WantedSnapshot) Reset() {
 	*x = WantedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[14]
+	mi := &file_tarn_v1_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +1964,7 @@ func (x *WantedSnapshot) String() string {
 func (*WantedSnapshot) ProtoMessage() {}
 
 func (x *WantedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[14]
+	mi := &file_tarn_v1_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +1977,7 @@ func (x *WantedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedSnapshot.ProtoReflect.Descriptor instead.
 func (*WantedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WantedSnapshot) GetSnapshotId() string {
@@ -1964,7 +2062,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[15]
+	mi := &file_tarn_v1_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2074,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[15]
+	mi := &file_tarn_v1_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2087,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Exports) GetRevision() uint64 {
@@ -2110,7 +2208,7 @@ type ExportRule struct {
 
 func (x *ExportRule) Reset() {
 	*x = ExportRule{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[16]
+	mi := &file_tarn_v1_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2122,7 +2220,7 @@ func (x *ExportRule) String() string {
 func (*ExportRule) ProtoMessage() {}
 
 func (x *ExportRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[16]
+	mi := &file_tarn_v1_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2135,7 +2233,7 @@ func (x *ExportRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRule.ProtoReflect.Descriptor instead.
 func (*ExportRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportRule) GetAccessRuleId() string {
@@ -2169,7 +2267,7 @@ type ReplicationOptions struct {
 
 func (x *ReplicationOptions) Reset() {
 	*x = ReplicationOptions{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[17]
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2279,7 @@ func (x *ReplicationOptions) String() string {
 func (*ReplicationOptions) ProtoMessage() {}
 
 func (x *ReplicationOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[17]
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2292,7 @@ func (x *ReplicationOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicationOptions.ProtoReflect.Descriptor instead.
 func (*ReplicationOptions) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReplicationOptions) GetRateLimit() int64 {
@@ -2269,7 +2367,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[18]
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2379,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[18]
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2392,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReportRequest) GetHostId() string {
@@ -2514,7 +2612,7 @@ type FenceFailure struct {
 
 func (x *FenceFailure) Reset() {
 	*x = FenceFailure{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2624,7 @@ func (x *FenceFailure) String() string {
 func (*FenceFailure) ProtoMessage() {}
 
 func (x *FenceFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2637,7 @@ func (x *FenceFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceFailure.ProtoReflect.Descriptor instead.
 func (*FenceFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FenceFailure) GetDataset() string {
@@ -2600,7 +2698,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2612,7 +2710,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2625,7 +2723,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReportResponse) GetWantFull() bool {
@@ -2717,7 +2815,7 @@ type Inquiry struct {
 
 func (x *Inquiry) Reset() {
 	*x = Inquiry{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2729,7 +2827,7 @@ func (x *Inquiry) String() string {
 func (*Inquiry) ProtoMessage() {}
 
 func (x *Inquiry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2742,7 +2840,7 @@ func (x *Inquiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inquiry.ProtoReflect.Descriptor instead.
 func (*Inquiry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Inquiry) GetId() string {
@@ -2970,7 +3068,7 @@ type InquiryAnswer struct {
 
 func (x *InquiryAnswer) Reset() {
 	*x = InquiryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2982,7 +3080,7 @@ func (x *InquiryAnswer) String() string {
 func (*InquiryAnswer) ProtoMessage() {}
 
 func (x *InquiryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3093,7 @@ func (x *InquiryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InquiryAnswer.ProtoReflect.Descriptor instead.
 func (*InquiryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InquiryAnswer) GetId() string {
@@ -3214,7 +3312,7 @@ type OffersQuestion struct {
 
 func (x *OffersQuestion) Reset() {
 	*x = OffersQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3226,7 +3324,7 @@ func (x *OffersQuestion) String() string {
 func (*OffersQuestion) ProtoMessage() {}
 
 func (x *OffersQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3239,7 +3337,7 @@ func (x *OffersQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffersQuestion.ProtoReflect.Descriptor instead.
 func (*OffersQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *OffersQuestion) GetPool() string {
@@ -3259,7 +3357,7 @@ type OffersAnswer struct {
 
 func (x *OffersAnswer) Reset() {
 	*x = OffersAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3369,7 @@ func (x *OffersAnswer) String() string {
 func (*OffersAnswer) ProtoMessage() {}
 
 func (x *OffersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3382,7 @@ func (x *OffersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffersAnswer.ProtoReflect.Descriptor instead.
 func (*OffersAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *OffersAnswer) GetOffers() []*Offer {
@@ -3308,7 +3406,7 @@ type OfferPlanQuestion struct {
 
 func (x *OfferPlanQuestion) Reset() {
 	*x = OfferPlanQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3320,7 +3418,7 @@ func (x *OfferPlanQuestion) String() string {
 func (*OfferPlanQuestion) ProtoMessage() {}
 
 func (x *OfferPlanQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3333,7 +3431,7 @@ func (x *OfferPlanQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OfferPlanQuestion.ProtoReflect.Descriptor instead.
 func (*OfferPlanQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *OfferPlanQuestion) GetOffers() []*Offer {
@@ -3373,7 +3471,7 @@ type Offer struct {
 
 func (x *Offer) Reset() {
 	*x = Offer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3483,7 @@ func (x *Offer) String() string {
 func (*Offer) ProtoMessage() {}
 
 func (x *Offer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3496,7 @@ func (x *Offer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offer.ProtoReflect.Descriptor instead.
 func (*Offer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Offer) GetFormerDataset() string {
@@ -3445,7 +3543,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3457,7 +3555,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3470,7 +3568,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetentionQuestion) GetReplicaId() string {
@@ -3518,7 +3616,7 @@ type HistoryQuestion struct {
 
 func (x *HistoryQuestion) Reset() {
 	*x = HistoryQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3628,7 @@ func (x *HistoryQuestion) String() string {
 func (*HistoryQuestion) ProtoMessage() {}
 
 func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3641,7 @@ func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryQuestion.ProtoReflect.Descriptor instead.
 func (*HistoryQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HistoryQuestion) GetReplicaId() string {
@@ -3590,7 +3688,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3700,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3713,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HistoryAnswer) GetStates() []*HistoryState {
@@ -3656,7 +3754,7 @@ type SnapshotsQuestion struct {
 
 func (x *SnapshotsQuestion) Reset() {
 	*x = SnapshotsQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3766,7 @@ func (x *SnapshotsQuestion) String() string {
 func (*SnapshotsQuestion) ProtoMessage() {}
 
 func (x *SnapshotsQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3779,7 @@ func (x *SnapshotsQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsQuestion.ProtoReflect.Descriptor instead.
 func (*SnapshotsQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SnapshotsQuestion) GetReplicaIds() []string {
@@ -3701,7 +3799,7 @@ type SnapshotsAnswer struct {
 
 func (x *SnapshotsAnswer) Reset() {
 	*x = SnapshotsAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3713,7 +3811,7 @@ func (x *SnapshotsAnswer) String() string {
 func (*SnapshotsAnswer) ProtoMessage() {}
 
 func (x *SnapshotsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3824,7 @@ func (x *SnapshotsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotsAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SnapshotsAnswer) GetLists() map[string]*SnapshotList {
@@ -3746,7 +3844,7 @@ type ContainersQuestion struct {
 
 func (x *ContainersQuestion) Reset() {
 	*x = ContainersQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3758,7 +3856,7 @@ func (x *ContainersQuestion) String() string {
 func (*ContainersQuestion) ProtoMessage() {}
 
 func (x *ContainersQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3771,7 +3869,7 @@ func (x *ContainersQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainersQuestion.ProtoReflect.Descriptor instead.
 func (*ContainersQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ContainersQuestion) GetReplicaId() string {
@@ -3791,7 +3889,7 @@ type ContainersAnswer struct {
 
 func (x *ContainersAnswer) Reset() {
 	*x = ContainersAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3901,7 @@ func (x *ContainersAnswer) String() string {
 func (*ContainersAnswer) ProtoMessage() {}
 
 func (x *ContainersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3914,7 @@ func (x *ContainersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainersAnswer.ProtoReflect.Descriptor instead.
 func (*ContainersAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ContainersAnswer) GetUnbound() []string {
@@ -3836,7 +3934,7 @@ type DivergentQuestion struct {
 
 func (x *DivergentQuestion) Reset() {
 	*x = DivergentQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +3946,7 @@ func (x *DivergentQuestion) String() string {
 func (*DivergentQuestion) ProtoMessage() {}
 
 func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3861,7 +3959,7 @@ func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentQuestion.ProtoReflect.Descriptor instead.
 func (*DivergentQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DivergentQuestion) GetGuid() uint64 {
@@ -3912,7 +4010,7 @@ type ManageQuestion struct {
 
 func (x *ManageQuestion) Reset() {
 	*x = ManageQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4022,7 @@ func (x *ManageQuestion) String() string {
 func (*ManageQuestion) ProtoMessage() {}
 
 func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4035,7 @@ func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageQuestion.ProtoReflect.Descriptor instead.
 func (*ManageQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ManageQuestion) GetDataset() string {
@@ -4065,7 +4163,7 @@ type BaseQuestion struct {
 
 func (x *BaseQuestion) Reset() {
 	*x = BaseQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4175,7 @@ func (x *BaseQuestion) String() string {
 func (*BaseQuestion) ProtoMessage() {}
 
 func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4188,7 @@ func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseQuestion.ProtoReflect.Descriptor instead.
 func (*BaseQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BaseQuestion) GetReplicaId() string {
@@ -4119,7 +4217,7 @@ type PurgeReport struct {
 
 func (x *PurgeReport) Reset() {
 	*x = PurgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4229,7 @@ func (x *PurgeReport) String() string {
 func (*PurgeReport) ProtoMessage() {}
 
 func (x *PurgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[37]
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4242,7 @@ func (x *PurgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
 func (*PurgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PurgeReport) GetGuid() uint64 {
@@ -4185,7 +4283,7 @@ type PoolReport struct {
 
 func (x *PoolReport) Reset() {
 	*x = PoolReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4197,7 +4295,7 @@ func (x *PoolReport) String() string {
 func (*PoolReport) ProtoMessage() {}
 
 func (x *PoolReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[38]
+	mi := &file_tarn_v1_agent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4210,7 +4308,7 @@ func (x *PoolReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolReport.ProtoReflect.Descriptor instead.
 func (*PoolReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PoolReport) GetName() string {
@@ -4275,7 +4373,7 @@ type SpaceShortage struct {
 
 func (x *SpaceShortage) Reset() {
 	*x = SpaceShortage{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4385,7 @@ func (x *SpaceShortage) String() string {
 func (*SpaceShortage) ProtoMessage() {}
 
 func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	mi := &file_tarn_v1_agent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4398,7 @@ func (x *SpaceShortage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceShortage.ProtoReflect.Descriptor instead.
 func (*SpaceShortage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SpaceShortage) GetDataset() string {
@@ -4434,7 +4532,7 @@ type ReplicaReport struct {
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4446,7 +4544,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[40]
+	mi := &file_tarn_v1_agent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4459,7 +4557,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReplicaReport) GetReplicaId() string {
@@ -4903,7 +5001,7 @@ type CleanStop struct {
 
 func (x *CleanStop) Reset() {
 	*x = CleanStop{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +5013,7 @@ func (x *CleanStop) String() string {
 func (*CleanStop) ProtoMessage() {}
 
 func (x *CleanStop) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[41]
+	mi := &file_tarn_v1_agent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5026,7 @@ func (x *CleanStop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CleanStop.ProtoReflect.Descriptor instead.
 func (*CleanStop) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CleanStop) GetEpoch() uint64 {
@@ -4979,7 +5077,7 @@ type SnapshotList struct {
 
 func (x *SnapshotList) Reset() {
 	*x = SnapshotList{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4991,7 +5089,7 @@ func (x *SnapshotList) String() string {
 func (*SnapshotList) ProtoMessage() {}
 
 func (x *SnapshotList) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[42]
+	mi := &file_tarn_v1_agent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5004,7 +5102,7 @@ func (x *SnapshotList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotList.ProtoReflect.Descriptor instead.
 func (*SnapshotList) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SnapshotList) GetSnapshots() []*ListedSnapshot {
@@ -5089,7 +5187,7 @@ type ListedSnapshot struct {
 
 func (x *ListedSnapshot) Reset() {
 	*x = ListedSnapshot{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5101,7 +5199,7 @@ func (x *ListedSnapshot) String() string {
 func (*ListedSnapshot) ProtoMessage() {}
 
 func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[43]
+	mi := &file_tarn_v1_agent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5114,7 +5212,7 @@ func (x *ListedSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedSnapshot.ProtoReflect.Descriptor instead.
 func (*ListedSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListedSnapshot) GetGuid() uint64 {
@@ -5188,7 +5286,7 @@ type MirrorReport struct {
 
 func (x *MirrorReport) Reset() {
 	*x = MirrorReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5200,7 +5298,7 @@ func (x *MirrorReport) String() string {
 func (*MirrorReport) ProtoMessage() {}
 
 func (x *MirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[44]
+	mi := &file_tarn_v1_agent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5213,7 +5311,7 @@ func (x *MirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
 func (*MirrorReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *MirrorReport) GetRevision() uint64 {
@@ -5294,7 +5392,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5404,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[45]
+	mi := &file_tarn_v1_agent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5417,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Backlog) GetReplicaId() string {
@@ -5369,7 +5467,7 @@ type EarlyPruning struct {
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5381,7 +5479,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[46]
+	mi := &file_tarn_v1_agent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5394,7 +5492,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -5477,7 +5575,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +5587,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[47]
+	mi := &file_tarn_v1_agent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5502,7 +5600,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *InUse) GetOpId() string {
@@ -5546,7 +5644,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5558,7 +5656,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[48]
+	mi := &file_tarn_v1_agent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5571,7 +5669,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -5619,7 +5717,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5729,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[49]
+	mi := &file_tarn_v1_agent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5742,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -5716,7 +5814,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5728,7 +5826,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[50]
+	mi := &file_tarn_v1_agent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5741,7 +5839,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -5808,7 +5906,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5820,7 +5918,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[51]
+	mi := &file_tarn_v1_agent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5833,7 +5931,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -5903,7 +6001,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5915,7 +6013,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[52]
+	mi := &file_tarn_v1_agent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5928,7 +6026,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -5998,7 +6096,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6010,7 +6108,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[53]
+	mi := &file_tarn_v1_agent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6023,7 +6121,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -6115,7 +6213,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6225,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[54]
+	mi := &file_tarn_v1_agent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6238,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Endpoint) GetId() string {
@@ -6233,7 +6331,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6245,7 +6343,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[55]
+	mi := &file_tarn_v1_agent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6258,7 +6356,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Connections) GetShareId() string {
@@ -6286,7 +6384,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[56]
+	mi := &file_tarn_v1_agent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6298,7 +6396,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[56]
+	mi := &file_tarn_v1_agent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6409,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Place) GetDataset() string {
@@ -6342,7 +6440,7 @@ type CopiesQuestion struct {
 
 func (x *CopiesQuestion) Reset() {
 	*x = CopiesQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[57]
+	mi := &file_tarn_v1_agent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6354,7 +6452,7 @@ func (x *CopiesQuestion) String() string {
 func (*CopiesQuestion) ProtoMessage() {}
 
 func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[57]
+	mi := &file_tarn_v1_agent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6367,7 +6465,7 @@ func (x *CopiesQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesQuestion.ProtoReflect.Descriptor instead.
 func (*CopiesQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CopiesQuestion) GetPool() string {
@@ -6402,7 +6500,7 @@ type CopiesAnswer struct {
 
 func (x *CopiesAnswer) Reset() {
 	*x = CopiesAnswer{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[58]
+	mi := &file_tarn_v1_agent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6414,7 +6512,7 @@ func (x *CopiesAnswer) String() string {
 func (*CopiesAnswer) ProtoMessage() {}
 
 func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[58]
+	mi := &file_tarn_v1_agent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6427,7 +6525,7 @@ func (x *CopiesAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopiesAnswer.ProtoReflect.Descriptor instead.
 func (*CopiesAnswer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CopiesAnswer) GetCopies() []*StoredCopy {
@@ -6494,7 +6592,7 @@ type StoredCopy struct {
 
 func (x *StoredCopy) Reset() {
 	*x = StoredCopy{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[59]
+	mi := &file_tarn_v1_agent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6506,7 +6604,7 @@ func (x *StoredCopy) String() string {
 func (*StoredCopy) ProtoMessage() {}
 
 func (x *StoredCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[59]
+	mi := &file_tarn_v1_agent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6519,7 +6617,7 @@ func (x *StoredCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredCopy.ProtoReflect.Descriptor instead.
 func (*StoredCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StoredCopy) GetDataset() string {
@@ -6734,7 +6832,7 @@ type PledgeTerms struct {
 
 func (x *PledgeTerms) Reset() {
 	*x = PledgeTerms{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[60]
+	mi := &file_tarn_v1_agent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +6844,7 @@ func (x *PledgeTerms) String() string {
 func (*PledgeTerms) ProtoMessage() {}
 
 func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[60]
+	mi := &file_tarn_v1_agent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +6857,7 @@ func (x *PledgeTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeTerms.ProtoReflect.Descriptor instead.
 func (*PledgeTerms) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PledgeTerms) GetVersion() string {
@@ -6803,7 +6901,7 @@ type PledgeOrder struct {
 
 func (x *PledgeOrder) Reset() {
 	*x = PledgeOrder{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[61]
+	mi := &file_tarn_v1_agent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6815,7 +6913,7 @@ func (x *PledgeOrder) String() string {
 func (*PledgeOrder) ProtoMessage() {}
 
 func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[61]
+	mi := &file_tarn_v1_agent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6828,7 +6926,7 @@ func (x *PledgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeOrder.ProtoReflect.Descriptor instead.
 func (*PledgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PledgeOrder) GetVersion() string {
@@ -6872,7 +6970,7 @@ type PledgeReport struct {
 
 func (x *PledgeReport) Reset() {
 	*x = PledgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[62]
+	mi := &file_tarn_v1_agent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +6982,7 @@ func (x *PledgeReport) String() string {
 func (*PledgeReport) ProtoMessage() {}
 
 func (x *PledgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[62]
+	mi := &file_tarn_v1_agent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +6995,7 @@ func (x *PledgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PledgeReport.ProtoReflect.Descriptor instead.
 func (*PledgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PledgeReport) GetVersions() []string {
@@ -6960,7 +7058,12 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vrevocations\x18\x03 \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\"7\n" +
 	"\vRevocations\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\"\xce\x01\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"d\n" +
+	"\x13AwaitInquiryRequest\x12\x17\n" +
+	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x124\n" +
+	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\",\n" +
+	"\x14AwaitInquiryResponse\x12\x14\n" +
+	"\x05asked\x18\x01 \x01(\bR\x05asked\"\xce\x01\n" +
 	"\x12AssignmentsRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12%\n" +
 	"\x0eafter_revision\x18\x02 \x01(\x04R\rafterRevision\x124\n" +
@@ -7605,11 +7708,12 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x16REPLICA_ENCRYPTION_OFF\x10\x01\x12*\n" +
 	"&REPLICA_ENCRYPTION_OFF_BELOW_ENCRYPTED\x10\x02\x12 \n" +
 	"\x1cREPLICA_ENCRYPTION_INHERITED\x10\x03\x12\x1a\n" +
-	"\x16REPLICA_ENCRYPTION_RAW\x10\x042\xd3\x02\n" +
+	"\x16REPLICA_ENCRYPTION_RAW\x10\x042\xa0\x03\n" +
 	"\fAgentService\x12?\n" +
 	"\bRegister\x12\x18.tarn.v1.RegisterRequest\x1a\x19.tarn.v1.RegisterResponse\x12H\n" +
 	"\vAssignments\x12\x1b.tarn.v1.AssignmentsRequest\x1a\x1c.tarn.v1.AssignmentsResponse\x129\n" +
-	"\x06Report\x12\x16.tarn.v1.ReportRequest\x1a\x17.tarn.v1.ReportResponse\x12E\n" +
+	"\x06Report\x12\x16.tarn.v1.ReportRequest\x1a\x17.tarn.v1.ReportResponse\x12K\n" +
+	"\fAwaitInquiry\x12\x1c.tarn.v1.AwaitInquiryRequest\x1a\x1d.tarn.v1.AwaitInquiryResponse\x12E\n" +
 	"\n" +
 	"RenewLease\x12\x1a.tarn.v1.RenewLeaseRequest\x1a\x1b.tarn.v1.RenewLeaseResponse\x126\n" +
 	"\x05Leave\x12\x15.tarn.v1.LeaveRequest\x1a\x16.tarn.v1.LeaveResponseB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
@@ -7627,7 +7731,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(BackupPart)(0),               // 0: tarn.v1.BackupPart
 	(KeyCopying)(0),               // 1: tarn.v1.KeyCopying
@@ -7639,300 +7743,305 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*RegisterRequest)(nil),       // 7: tarn.v1.RegisterRequest
 	(*RegisterResponse)(nil),      // 8: tarn.v1.RegisterResponse
 	(*Revocations)(nil),           // 9: tarn.v1.Revocations
-	(*AssignmentsRequest)(nil),    // 10: tarn.v1.AssignmentsRequest
-	(*AssignmentsResponse)(nil),   // 11: tarn.v1.AssignmentsResponse
-	(*Assignment)(nil),            // 12: tarn.v1.Assignment
-	(*Inheritance)(nil),           // 13: tarn.v1.Inheritance
-	(*RootDirectory)(nil),         // 14: tarn.v1.RootDirectory
-	(*Source)(nil),                // 15: tarn.v1.Source
-	(*Peer)(nil),                  // 16: tarn.v1.Peer
-	(*CloneSource)(nil),           // 17: tarn.v1.CloneSource
-	(*WantedSnapshot)(nil),        // 18: tarn.v1.WantedSnapshot
-	(*Exports)(nil),               // 19: tarn.v1.Exports
-	(*ExportRule)(nil),            // 20: tarn.v1.ExportRule
-	(*ReplicationOptions)(nil),    // 21: tarn.v1.ReplicationOptions
-	(*ReportRequest)(nil),         // 22: tarn.v1.ReportRequest
-	(*FenceFailure)(nil),          // 23: tarn.v1.FenceFailure
-	(*ReportResponse)(nil),        // 24: tarn.v1.ReportResponse
-	(*Inquiry)(nil),               // 25: tarn.v1.Inquiry
-	(*InquiryAnswer)(nil),         // 26: tarn.v1.InquiryAnswer
-	(*OffersQuestion)(nil),        // 27: tarn.v1.OffersQuestion
-	(*OffersAnswer)(nil),          // 28: tarn.v1.OffersAnswer
-	(*OfferPlanQuestion)(nil),     // 29: tarn.v1.OfferPlanQuestion
-	(*Offer)(nil),                 // 30: tarn.v1.Offer
-	(*RetentionQuestion)(nil),     // 31: tarn.v1.RetentionQuestion
-	(*HistoryQuestion)(nil),       // 32: tarn.v1.HistoryQuestion
-	(*HistoryAnswer)(nil),         // 33: tarn.v1.HistoryAnswer
-	(*SnapshotsQuestion)(nil),     // 34: tarn.v1.SnapshotsQuestion
-	(*SnapshotsAnswer)(nil),       // 35: tarn.v1.SnapshotsAnswer
-	(*ContainersQuestion)(nil),    // 36: tarn.v1.ContainersQuestion
-	(*ContainersAnswer)(nil),      // 37: tarn.v1.ContainersAnswer
-	(*DivergentQuestion)(nil),     // 38: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 39: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 40: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 41: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 42: tarn.v1.PoolReport
-	(*SpaceShortage)(nil),         // 43: tarn.v1.SpaceShortage
-	(*ReplicaReport)(nil),         // 44: tarn.v1.ReplicaReport
-	(*CleanStop)(nil),             // 45: tarn.v1.CleanStop
-	(*SnapshotList)(nil),          // 46: tarn.v1.SnapshotList
-	(*ListedSnapshot)(nil),        // 47: tarn.v1.ListedSnapshot
-	(*MirrorReport)(nil),          // 48: tarn.v1.MirrorReport
-	(*Backlog)(nil),               // 49: tarn.v1.Backlog
-	(*EarlyPruning)(nil),          // 50: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 51: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 52: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 53: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 54: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 55: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 56: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 57: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 58: tarn.v1.Endpoint
-	(*Connections)(nil),           // 59: tarn.v1.Connections
-	(*Place)(nil),                 // 60: tarn.v1.Place
-	(*CopiesQuestion)(nil),        // 61: tarn.v1.CopiesQuestion
-	(*CopiesAnswer)(nil),          // 62: tarn.v1.CopiesAnswer
-	(*StoredCopy)(nil),            // 63: tarn.v1.StoredCopy
-	(*PledgeTerms)(nil),           // 64: tarn.v1.PledgeTerms
-	(*PledgeOrder)(nil),           // 65: tarn.v1.PledgeOrder
-	(*PledgeReport)(nil),          // 66: tarn.v1.PledgeReport
-	nil,                           // 67: tarn.v1.SnapshotsAnswer.ListsEntry
-	nil,                           // 68: tarn.v1.SnapshotList.AwaitedEntry
-	(*Host)(nil),                  // 69: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 70: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 71: tarn.v1.PurgeOrder
-	(Role)(0),                     // 72: tarn.v1.Role
-	(*LineageEntry)(nil),          // 73: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 74: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 75: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 76: tarn.v1.Mirror
-	(*Tree)(nil),                  // 77: tarn.v1.Tree
-	(*Offsite)(nil),               // 78: tarn.v1.Offsite
-	(*timestamppb.Timestamp)(nil), // 79: google.protobuf.Timestamp
-	(*CopyLabel)(nil),             // 80: tarn.v1.CopyLabel
-	(*MemberStay)(nil),            // 81: tarn.v1.MemberStay
-	(*RemovalCheck)(nil),          // 82: tarn.v1.RemovalCheck
-	(*Pin)(nil),                   // 83: tarn.v1.Pin
-	(*OwnSettings)(nil),           // 84: tarn.v1.OwnSettings
-	(AccessLevel)(0),              // 85: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 86: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 87: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 88: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 89: tarn.v1.GossipState
-	(*HeldOrder)(nil),             // 90: tarn.v1.HeldOrder
-	(*OverdueBackup)(nil),         // 91: tarn.v1.OverdueBackup
-	(*DiskTrouble)(nil),           // 92: tarn.v1.DiskTrouble
-	(*ReplicaWays)(nil),           // 93: tarn.v1.ReplicaWays
-	(*GossipOrders)(nil),          // 94: tarn.v1.GossipOrders
-	(*CheckRecoveryRequest)(nil),  // 95: tarn.v1.CheckRecoveryRequest
-	(*PathsQuestion)(nil),         // 96: tarn.v1.PathsQuestion
-	(*RetentionPreview)(nil),      // 97: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 98: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 99: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 100: tarn.v1.BaseFinding
-	(*CheckRecoveryResponse)(nil), // 101: tarn.v1.CheckRecoveryResponse
-	(*OfferPlan)(nil),             // 102: tarn.v1.OfferPlan
-	(*PathsAnswer)(nil),           // 103: tarn.v1.PathsAnswer
-	(*HistoryState)(nil),          // 104: tarn.v1.HistoryState
-	(*PoolIntegrity)(nil),         // 105: tarn.v1.PoolIntegrity
-	(*Reservations)(nil),          // 106: tarn.v1.Reservations
-	(*TransferProgress)(nil),      // 107: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 108: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 109: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 110: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 111: tarn.v1.HistoryExtent
-	(*TreeSurvey)(nil),            // 112: tarn.v1.TreeSurvey
-	(*Comparison)(nil),            // 113: tarn.v1.Comparison
-	(*ComparisonProgress)(nil),    // 114: tarn.v1.ComparisonProgress
-	(*RecoveryGoal)(nil),          // 115: tarn.v1.RecoveryGoal
-	(*RecordedDataset)(nil),       // 116: tarn.v1.RecordedDataset
-	(DivergentReason)(0),          // 117: tarn.v1.DivergentReason
-	(*StateList)(nil),             // 118: tarn.v1.StateList
+	(*AwaitInquiryRequest)(nil),   // 10: tarn.v1.AwaitInquiryRequest
+	(*AwaitInquiryResponse)(nil),  // 11: tarn.v1.AwaitInquiryResponse
+	(*AssignmentsRequest)(nil),    // 12: tarn.v1.AssignmentsRequest
+	(*AssignmentsResponse)(nil),   // 13: tarn.v1.AssignmentsResponse
+	(*Assignment)(nil),            // 14: tarn.v1.Assignment
+	(*Inheritance)(nil),           // 15: tarn.v1.Inheritance
+	(*RootDirectory)(nil),         // 16: tarn.v1.RootDirectory
+	(*Source)(nil),                // 17: tarn.v1.Source
+	(*Peer)(nil),                  // 18: tarn.v1.Peer
+	(*CloneSource)(nil),           // 19: tarn.v1.CloneSource
+	(*WantedSnapshot)(nil),        // 20: tarn.v1.WantedSnapshot
+	(*Exports)(nil),               // 21: tarn.v1.Exports
+	(*ExportRule)(nil),            // 22: tarn.v1.ExportRule
+	(*ReplicationOptions)(nil),    // 23: tarn.v1.ReplicationOptions
+	(*ReportRequest)(nil),         // 24: tarn.v1.ReportRequest
+	(*FenceFailure)(nil),          // 25: tarn.v1.FenceFailure
+	(*ReportResponse)(nil),        // 26: tarn.v1.ReportResponse
+	(*Inquiry)(nil),               // 27: tarn.v1.Inquiry
+	(*InquiryAnswer)(nil),         // 28: tarn.v1.InquiryAnswer
+	(*OffersQuestion)(nil),        // 29: tarn.v1.OffersQuestion
+	(*OffersAnswer)(nil),          // 30: tarn.v1.OffersAnswer
+	(*OfferPlanQuestion)(nil),     // 31: tarn.v1.OfferPlanQuestion
+	(*Offer)(nil),                 // 32: tarn.v1.Offer
+	(*RetentionQuestion)(nil),     // 33: tarn.v1.RetentionQuestion
+	(*HistoryQuestion)(nil),       // 34: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 35: tarn.v1.HistoryAnswer
+	(*SnapshotsQuestion)(nil),     // 36: tarn.v1.SnapshotsQuestion
+	(*SnapshotsAnswer)(nil),       // 37: tarn.v1.SnapshotsAnswer
+	(*ContainersQuestion)(nil),    // 38: tarn.v1.ContainersQuestion
+	(*ContainersAnswer)(nil),      // 39: tarn.v1.ContainersAnswer
+	(*DivergentQuestion)(nil),     // 40: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 41: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 42: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 43: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 44: tarn.v1.PoolReport
+	(*SpaceShortage)(nil),         // 45: tarn.v1.SpaceShortage
+	(*ReplicaReport)(nil),         // 46: tarn.v1.ReplicaReport
+	(*CleanStop)(nil),             // 47: tarn.v1.CleanStop
+	(*SnapshotList)(nil),          // 48: tarn.v1.SnapshotList
+	(*ListedSnapshot)(nil),        // 49: tarn.v1.ListedSnapshot
+	(*MirrorReport)(nil),          // 50: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 51: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 52: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 53: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 54: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 55: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 56: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 57: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 58: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 59: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 60: tarn.v1.Endpoint
+	(*Connections)(nil),           // 61: tarn.v1.Connections
+	(*Place)(nil),                 // 62: tarn.v1.Place
+	(*CopiesQuestion)(nil),        // 63: tarn.v1.CopiesQuestion
+	(*CopiesAnswer)(nil),          // 64: tarn.v1.CopiesAnswer
+	(*StoredCopy)(nil),            // 65: tarn.v1.StoredCopy
+	(*PledgeTerms)(nil),           // 66: tarn.v1.PledgeTerms
+	(*PledgeOrder)(nil),           // 67: tarn.v1.PledgeOrder
+	(*PledgeReport)(nil),          // 68: tarn.v1.PledgeReport
+	nil,                           // 69: tarn.v1.SnapshotsAnswer.ListsEntry
+	nil,                           // 70: tarn.v1.SnapshotList.AwaitedEntry
+	(*Host)(nil),                  // 71: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 72: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 73: tarn.v1.PurgeOrder
+	(Role)(0),                     // 74: tarn.v1.Role
+	(*LineageEntry)(nil),          // 75: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 76: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 77: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 78: tarn.v1.Mirror
+	(*Tree)(nil),                  // 79: tarn.v1.Tree
+	(*Offsite)(nil),               // 80: tarn.v1.Offsite
+	(*timestamppb.Timestamp)(nil), // 81: google.protobuf.Timestamp
+	(*CopyLabel)(nil),             // 82: tarn.v1.CopyLabel
+	(*MemberStay)(nil),            // 83: tarn.v1.MemberStay
+	(*RemovalCheck)(nil),          // 84: tarn.v1.RemovalCheck
+	(*Pin)(nil),                   // 85: tarn.v1.Pin
+	(*OwnSettings)(nil),           // 86: tarn.v1.OwnSettings
+	(AccessLevel)(0),              // 87: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 88: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 89: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 90: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 91: tarn.v1.GossipState
+	(*HeldOrder)(nil),             // 92: tarn.v1.HeldOrder
+	(*OverdueBackup)(nil),         // 93: tarn.v1.OverdueBackup
+	(*DiskTrouble)(nil),           // 94: tarn.v1.DiskTrouble
+	(*ReplicaWays)(nil),           // 95: tarn.v1.ReplicaWays
+	(*GossipOrders)(nil),          // 96: tarn.v1.GossipOrders
+	(*CheckRecoveryRequest)(nil),  // 97: tarn.v1.CheckRecoveryRequest
+	(*PathsQuestion)(nil),         // 98: tarn.v1.PathsQuestion
+	(*RetentionPreview)(nil),      // 99: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 100: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 101: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 102: tarn.v1.BaseFinding
+	(*CheckRecoveryResponse)(nil), // 103: tarn.v1.CheckRecoveryResponse
+	(*OfferPlan)(nil),             // 104: tarn.v1.OfferPlan
+	(*PathsAnswer)(nil),           // 105: tarn.v1.PathsAnswer
+	(*HistoryState)(nil),          // 106: tarn.v1.HistoryState
+	(*PoolIntegrity)(nil),         // 107: tarn.v1.PoolIntegrity
+	(*Reservations)(nil),          // 108: tarn.v1.Reservations
+	(*TransferProgress)(nil),      // 109: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 110: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 111: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 112: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 113: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 114: tarn.v1.TreeSurvey
+	(*Comparison)(nil),            // 115: tarn.v1.Comparison
+	(*ComparisonProgress)(nil),    // 116: tarn.v1.ComparisonProgress
+	(*RecoveryGoal)(nil),          // 117: tarn.v1.RecoveryGoal
+	(*RecordedDataset)(nil),       // 118: tarn.v1.RecordedDataset
+	(DivergentReason)(0),          // 119: tarn.v1.DivergentReason
+	(*StateList)(nil),             // 120: tarn.v1.StateList
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	6,   // 0: tarn.v1.LeaveResponse.shares:type_name -> tarn.v1.EndingShare
-	69,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	69,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	71,  // 1: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	71,  // 2: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	9,   // 3: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	70,  // 4: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
-	12,  // 5: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	71,  // 6: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	72,  // 7: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
-	15,  // 8: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
-	16,  // 9: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
-	18,  // 10: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
-	18,  // 11: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
-	19,  // 12: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	70,  // 13: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	70,  // 14: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
-	21,  // 15: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	73,  // 16: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
-	17,  // 17: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	74,  // 18: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	75,  // 19: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
-	14,  // 20: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	76,  // 21: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	77,  // 22: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
-	78,  // 23: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
-	79,  // 24: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
-	80,  // 25: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
-	0,   // 26: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
-	81,  // 27: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
-	82,  // 28: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
-	83,  // 29: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
-	13,  // 30: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
-	65,  // 31: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
-	1,   // 32: tarn.v1.Assignment.key_copying:type_name -> tarn.v1.KeyCopying
-	79,  // 33: tarn.v1.Assignment.verify_ordered_at:type_name -> google.protobuf.Timestamp
-	70,  // 34: tarn.v1.Assignment.verify_period:type_name -> google.protobuf.Duration
-	84,  // 35: tarn.v1.Assignment.settings:type_name -> tarn.v1.OwnSettings
-	79,  // 36: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
-	16,  // 37: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
-	75,  // 38: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	79,  // 39: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	15,  // 40: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	20,  // 41: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	2,   // 42: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	58,  // 43: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	58,  // 44: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	85,  // 45: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	44,  // 46: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	42,  // 47: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	86,  // 48: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	26,  // 49: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	87,  // 50: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	88,  // 51: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	41,  // 52: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	89,  // 53: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	79,  // 54: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	79,  // 55: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	59,  // 56: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	90,  // 57: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
-	91,  // 58: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
-	23,  // 59: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
-	92,  // 60: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
-	93,  // 61: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
-	79,  // 62: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
-	25,  // 63: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	94,  // 64: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	9,   // 65: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	59,  // 66: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	79,  // 67: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
-	70,  // 68: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
-	31,  // 69: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	38,  // 70: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	39,  // 71: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	40,  // 72: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	32,  // 73: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	61,  // 74: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
-	95,  // 75: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
-	34,  // 76: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
-	36,  // 77: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
-	27,  // 78: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
-	29,  // 79: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
-	96,  // 80: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
-	97,  // 81: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	98,  // 82: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	99,  // 83: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	100, // 84: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	33,  // 85: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	62,  // 86: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
-	101, // 87: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
-	35,  // 88: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
-	37,  // 89: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
-	28,  // 90: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
-	102, // 91: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
-	103, // 92: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
-	30,  // 93: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
-	30,  // 94: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
-	39,  // 95: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
-	75,  // 96: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	79,  // 97: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	79,  // 98: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
-	104, // 99: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	67,  // 100: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
-	77,  // 101: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
-	75,  // 102: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	75,  // 103: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
-	43,  // 104: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
-	105, // 105: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
-	106, // 106: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
-	72,  // 107: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	79,  // 108: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	70,  // 109: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	107, // 110: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	52,  // 111: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	108, // 112: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	53,  // 113: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	109, // 114: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	54,  // 115: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	54,  // 116: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	87,  // 117: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	110, // 118: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	51,  // 119: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	111, // 120: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	50,  // 121: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	48,  // 122: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	60,  // 123: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	112, // 124: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
-	46,  // 125: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
-	66,  // 126: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
-	3,   // 127: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
-	45,  // 128: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
-	113, // 129: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
-	114, // 130: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
-	84,  // 131: tarn.v1.ReplicaReport.settings:type_name -> tarn.v1.OwnSettings
-	47,  // 132: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
-	68,  // 133: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
-	49,  // 134: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	70,  // 135: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	79,  // 136: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	79,  // 137: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	79,  // 138: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	79,  // 139: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	79,  // 140: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	56,  // 141: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	64,  // 142: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
-	56,  // 143: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	56,  // 144: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	70,  // 145: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	70,  // 146: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	70,  // 147: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	79,  // 148: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
-	63,  // 149: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
-	80,  // 150: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
-	79,  // 151: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
-	115, // 152: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
-	79,  // 153: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
-	79,  // 154: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
-	115, // 155: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
-	116, // 156: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
-	79,  // 157: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
-	79,  // 158: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
-	81,  // 159: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
-	117, // 160: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
-	79,  // 161: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
-	84,  // 162: tarn.v1.StoredCopy.settings:type_name -> tarn.v1.OwnSettings
-	15,  // 163: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
-	70,  // 164: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
-	70,  // 165: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
-	46,  // 166: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
-	118, // 167: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
-	7,   // 168: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	10,  // 169: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	22,  // 170: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	55,  // 171: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	4,   // 172: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
-	8,   // 173: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	11,  // 174: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	24,  // 175: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	57,  // 176: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	5,   // 177: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
-	173, // [173:178] is the sub-list for method output_type
-	168, // [168:173] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	72,  // 4: tarn.v1.AwaitInquiryRequest.max_wait:type_name -> google.protobuf.Duration
+	72,  // 5: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	14,  // 6: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
+	73,  // 7: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	74,  // 8: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	17,  // 9: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
+	18,  // 10: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
+	20,  // 11: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
+	20,  // 12: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
+	21,  // 13: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
+	72,  // 14: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	72,  // 15: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	23,  // 16: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
+	75,  // 17: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	19,  // 18: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
+	76,  // 19: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	77,  // 20: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	16,  // 21: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
+	78,  // 22: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	79,  // 23: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	80,  // 24: tarn.v1.Assignment.offsite:type_name -> tarn.v1.Offsite
+	81,  // 25: tarn.v1.Assignment.keeps_earlier_until:type_name -> google.protobuf.Timestamp
+	82,  // 26: tarn.v1.Assignment.label:type_name -> tarn.v1.CopyLabel
+	0,   // 27: tarn.v1.Assignment.backup:type_name -> tarn.v1.BackupPart
+	83,  // 28: tarn.v1.Assignment.stays:type_name -> tarn.v1.MemberStay
+	84,  // 29: tarn.v1.Assignment.removal_check:type_name -> tarn.v1.RemovalCheck
+	85,  // 30: tarn.v1.Assignment.pins:type_name -> tarn.v1.Pin
+	15,  // 31: tarn.v1.Assignment.inheritance:type_name -> tarn.v1.Inheritance
+	67,  // 32: tarn.v1.Assignment.pledge:type_name -> tarn.v1.PledgeOrder
+	1,   // 33: tarn.v1.Assignment.key_copying:type_name -> tarn.v1.KeyCopying
+	81,  // 34: tarn.v1.Assignment.verify_ordered_at:type_name -> google.protobuf.Timestamp
+	72,  // 35: tarn.v1.Assignment.verify_period:type_name -> google.protobuf.Duration
+	86,  // 36: tarn.v1.Assignment.settings:type_name -> tarn.v1.OwnSettings
+	81,  // 37: tarn.v1.Inheritance.up_to:type_name -> google.protobuf.Timestamp
+	18,  // 38: tarn.v1.Inheritance.copies:type_name -> tarn.v1.Peer
+	77,  // 39: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	81,  // 40: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	17,  // 41: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	22,  // 42: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	2,   // 43: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	60,  // 44: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	60,  // 45: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	87,  // 46: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	46,  // 47: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	44,  // 48: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	88,  // 49: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	28,  // 50: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	89,  // 51: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	90,  // 52: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	43,  // 53: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	91,  // 54: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	81,  // 55: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	81,  // 56: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	61,  // 57: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	92,  // 58: tarn.v1.ReportRequest.held_orders:type_name -> tarn.v1.HeldOrder
+	93,  // 59: tarn.v1.ReportRequest.overdue_backup:type_name -> tarn.v1.OverdueBackup
+	25,  // 60: tarn.v1.ReportRequest.fence_failure:type_name -> tarn.v1.FenceFailure
+	94,  // 61: tarn.v1.ReportRequest.system_disk:type_name -> tarn.v1.DiskTrouble
+	95,  // 62: tarn.v1.ReportRequest.ways:type_name -> tarn.v1.ReplicaWays
+	81,  // 63: tarn.v1.FenceFailure.at:type_name -> google.protobuf.Timestamp
+	27,  // 64: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	96,  // 65: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	9,   // 66: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	61,  // 67: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	81,  // 68: tarn.v1.ReportResponse.sent_at:type_name -> google.protobuf.Timestamp
+	72,  // 69: tarn.v1.ReportResponse.full_after:type_name -> google.protobuf.Duration
+	33,  // 70: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	40,  // 71: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	41,  // 72: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	42,  // 73: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	34,  // 74: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	63,  // 75: tarn.v1.Inquiry.copies:type_name -> tarn.v1.CopiesQuestion
+	97,  // 76: tarn.v1.Inquiry.arrival:type_name -> tarn.v1.CheckRecoveryRequest
+	36,  // 77: tarn.v1.Inquiry.snapshots:type_name -> tarn.v1.SnapshotsQuestion
+	38,  // 78: tarn.v1.Inquiry.containers:type_name -> tarn.v1.ContainersQuestion
+	29,  // 79: tarn.v1.Inquiry.offers:type_name -> tarn.v1.OffersQuestion
+	31,  // 80: tarn.v1.Inquiry.offer_plan:type_name -> tarn.v1.OfferPlanQuestion
+	98,  // 81: tarn.v1.Inquiry.paths:type_name -> tarn.v1.PathsQuestion
+	99,  // 82: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	100, // 83: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	101, // 84: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	102, // 85: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	35,  // 86: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	64,  // 87: tarn.v1.InquiryAnswer.copies:type_name -> tarn.v1.CopiesAnswer
+	103, // 88: tarn.v1.InquiryAnswer.arrival:type_name -> tarn.v1.CheckRecoveryResponse
+	37,  // 89: tarn.v1.InquiryAnswer.snapshots:type_name -> tarn.v1.SnapshotsAnswer
+	39,  // 90: tarn.v1.InquiryAnswer.containers:type_name -> tarn.v1.ContainersAnswer
+	30,  // 91: tarn.v1.InquiryAnswer.offers:type_name -> tarn.v1.OffersAnswer
+	104, // 92: tarn.v1.InquiryAnswer.offer_plan:type_name -> tarn.v1.OfferPlan
+	105, // 93: tarn.v1.InquiryAnswer.paths:type_name -> tarn.v1.PathsAnswer
+	32,  // 94: tarn.v1.OffersAnswer.offers:type_name -> tarn.v1.Offer
+	32,  // 95: tarn.v1.OfferPlanQuestion.offers:type_name -> tarn.v1.Offer
+	41,  // 96: tarn.v1.OfferPlanQuestion.source:type_name -> tarn.v1.ManageQuestion
+	77,  // 97: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	81,  // 98: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	81,  // 99: tarn.v1.HistoryQuestion.now:type_name -> google.protobuf.Timestamp
+	106, // 100: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	69,  // 101: tarn.v1.SnapshotsAnswer.lists:type_name -> tarn.v1.SnapshotsAnswer.ListsEntry
+	79,  // 102: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	77,  // 103: tarn.v1.ManageQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	77,  // 104: tarn.v1.ManageQuestion.keep_copy:type_name -> tarn.v1.KeepPolicy
+	45,  // 105: tarn.v1.PoolReport.shortages:type_name -> tarn.v1.SpaceShortage
+	107, // 106: tarn.v1.PoolReport.integrity:type_name -> tarn.v1.PoolIntegrity
+	108, // 107: tarn.v1.PoolReport.reservations:type_name -> tarn.v1.Reservations
+	74,  // 108: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	81,  // 109: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	72,  // 110: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	109, // 111: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	54,  // 112: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	110, // 113: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	55,  // 114: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	111, // 115: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	56,  // 116: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	56,  // 117: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	89,  // 118: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	112, // 119: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	53,  // 120: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	113, // 121: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	52,  // 122: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	50,  // 123: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	62,  // 124: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	114, // 125: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	48,  // 126: tarn.v1.ReplicaReport.snapshot_list:type_name -> tarn.v1.SnapshotList
+	68,  // 127: tarn.v1.ReplicaReport.pledge:type_name -> tarn.v1.PledgeReport
+	3,   // 128: tarn.v1.ReplicaReport.encryption:type_name -> tarn.v1.ReplicaEncryption
+	47,  // 129: tarn.v1.ReplicaReport.source_stop:type_name -> tarn.v1.CleanStop
+	115, // 130: tarn.v1.ReplicaReport.comparison:type_name -> tarn.v1.Comparison
+	116, // 131: tarn.v1.ReplicaReport.comparing:type_name -> tarn.v1.ComparisonProgress
+	86,  // 132: tarn.v1.ReplicaReport.settings:type_name -> tarn.v1.OwnSettings
+	49,  // 133: tarn.v1.SnapshotList.snapshots:type_name -> tarn.v1.ListedSnapshot
+	70,  // 134: tarn.v1.SnapshotList.awaited:type_name -> tarn.v1.SnapshotList.AwaitedEntry
+	51,  // 135: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	72,  // 136: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	81,  // 137: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	81,  // 138: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	81,  // 139: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	81,  // 140: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	81,  // 141: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	58,  // 142: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	66,  // 143: tarn.v1.LeaseShare.terms:type_name -> tarn.v1.PledgeTerms
+	58,  // 144: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	58,  // 145: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	72,  // 146: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	72,  // 147: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	72,  // 148: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	81,  // 149: tarn.v1.CopiesQuestion.at:type_name -> google.protobuf.Timestamp
+	65,  // 150: tarn.v1.CopiesAnswer.copies:type_name -> tarn.v1.StoredCopy
+	82,  // 151: tarn.v1.StoredCopy.label:type_name -> tarn.v1.CopyLabel
+	81,  // 152: tarn.v1.StoredCopy.newest_at:type_name -> google.protobuf.Timestamp
+	117, // 153: tarn.v1.StoredCopy.at_moment:type_name -> tarn.v1.RecoveryGoal
+	81,  // 154: tarn.v1.StoredCopy.moment:type_name -> google.protobuf.Timestamp
+	81,  // 155: tarn.v1.StoredCopy.left_at:type_name -> google.protobuf.Timestamp
+	117, // 156: tarn.v1.StoredCopy.at_time:type_name -> tarn.v1.RecoveryGoal
+	118, // 157: tarn.v1.StoredCopy.recorded:type_name -> tarn.v1.RecordedDataset
+	81,  // 158: tarn.v1.StoredCopy.oldest_at:type_name -> google.protobuf.Timestamp
+	81,  // 159: tarn.v1.StoredCopy.aside_at:type_name -> google.protobuf.Timestamp
+	83,  // 160: tarn.v1.StoredCopy.stays:type_name -> tarn.v1.MemberStay
+	119, // 161: tarn.v1.StoredCopy.divergent_reason:type_name -> tarn.v1.DivergentReason
+	81,  // 162: tarn.v1.StoredCopy.divergent_at:type_name -> google.protobuf.Timestamp
+	86,  // 163: tarn.v1.StoredCopy.settings:type_name -> tarn.v1.OwnSettings
+	17,  // 164: tarn.v1.PledgeTerms.copies:type_name -> tarn.v1.Source
+	72,  // 165: tarn.v1.PledgeOrder.wait:type_name -> google.protobuf.Duration
+	72,  // 166: tarn.v1.PledgeReport.ago:type_name -> google.protobuf.Duration
+	48,  // 167: tarn.v1.SnapshotsAnswer.ListsEntry.value:type_name -> tarn.v1.SnapshotList
+	120, // 168: tarn.v1.SnapshotList.AwaitedEntry.value:type_name -> tarn.v1.StateList
+	7,   // 169: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	12,  // 170: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	24,  // 171: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	10,  // 172: tarn.v1.AgentService.AwaitInquiry:input_type -> tarn.v1.AwaitInquiryRequest
+	57,  // 173: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	4,   // 174: tarn.v1.AgentService.Leave:input_type -> tarn.v1.LeaveRequest
+	8,   // 175: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	13,  // 176: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	26,  // 177: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	11,  // 178: tarn.v1.AgentService.AwaitInquiry:output_type -> tarn.v1.AwaitInquiryResponse
+	59,  // 179: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	5,   // 180: tarn.v1.AgentService.Leave:output_type -> tarn.v1.LeaveResponse
+	175, // [175:181] is the sub-list for method output_type
+	169, // [169:175] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -7945,9 +8054,9 @@ func file_tarn_v1_agent_proto_init() {
 	file_tarn_v1_settings_proto_init()
 	file_tarn_v1_types_proto_init()
 	file_tarn_v1_ways_proto_init()
-	file_tarn_v1_agent_proto_msgTypes[15].OneofWrappers = []any{}
-	file_tarn_v1_agent_proto_msgTypes[20].OneofWrappers = []any{}
-	file_tarn_v1_agent_proto_msgTypes[21].OneofWrappers = []any{
+	file_tarn_v1_agent_proto_msgTypes[17].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[22].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[23].OneofWrappers = []any{
 		(*Inquiry_Retention)(nil),
 		(*Inquiry_Divergent)(nil),
 		(*Inquiry_Manage)(nil),
@@ -7961,7 +8070,7 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_OfferPlan)(nil),
 		(*Inquiry_Paths)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[22].OneofWrappers = []any{
+	file_tarn_v1_agent_proto_msgTypes[24].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
 		(*InquiryAnswer_Divergent)(nil),
 		(*InquiryAnswer_Manage)(nil),
@@ -7975,15 +8084,15 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_OfferPlan)(nil),
 		(*InquiryAnswer_Paths)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[44].OneofWrappers = []any{}
-	file_tarn_v1_agent_proto_msgTypes[48].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[46].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[50].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   65,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

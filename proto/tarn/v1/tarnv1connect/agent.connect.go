@@ -40,6 +40,9 @@ const (
 	AgentServiceAssignmentsProcedure = "/tarn.v1.AgentService/Assignments"
 	// AgentServiceReportProcedure is the fully-qualified name of the AgentService's Report RPC.
 	AgentServiceReportProcedure = "/tarn.v1.AgentService/Report"
+	// AgentServiceAwaitInquiryProcedure is the fully-qualified name of the AgentService's AwaitInquiry
+	// RPC.
+	AgentServiceAwaitInquiryProcedure = "/tarn.v1.AgentService/AwaitInquiry"
 	// AgentServiceRenewLeaseProcedure is the fully-qualified name of the AgentService's RenewLease RPC.
 	AgentServiceRenewLeaseProcedure = "/tarn.v1.AgentService/RenewLease"
 	// AgentServiceLeaveProcedure is the fully-qualified name of the AgentService's Leave RPC.
@@ -58,6 +61,9 @@ type AgentServiceClient interface {
 	// Report sends the host's observed state to the leader. The agent calls it after a change and every
 	// few seconds.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
+	// AwaitInquiry is a long poll at the leader. It returns as soon as the leader has a new question for
+	// the host, which then fetches it with a report.
+	AwaitInquiry(context.Context, *v1.AwaitInquiryRequest) (*v1.AwaitInquiryResponse, error)
 	// RenewLease extends the agent's right to serve writes. The agent counts the lease from the time at
 	// which it SENT the request. Only the leader answers, after a quorum round that began after the
 	// request arrived.
@@ -96,6 +102,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(agentServiceMethods.ByName("Report")),
 			connect.WithClientOptions(opts...),
 		),
+		awaitInquiry: connect.NewClient[v1.AwaitInquiryRequest, v1.AwaitInquiryResponse](
+			httpClient,
+			baseURL+AgentServiceAwaitInquiryProcedure,
+			connect.WithSchema(agentServiceMethods.ByName("AwaitInquiry")),
+			connect.WithClientOptions(opts...),
+		),
 		renewLease: connect.NewClient[v1.RenewLeaseRequest, v1.RenewLeaseResponse](
 			httpClient,
 			baseURL+AgentServiceRenewLeaseProcedure,
@@ -113,11 +125,12 @@ func NewAgentServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 
 // agentServiceClient implements AgentServiceClient.
 type agentServiceClient struct {
-	register    *connect.Client[v1.RegisterRequest, v1.RegisterResponse]
-	assignments *connect.Client[v1.AssignmentsRequest, v1.AssignmentsResponse]
-	report      *connect.Client[v1.ReportRequest, v1.ReportResponse]
-	renewLease  *connect.Client[v1.RenewLeaseRequest, v1.RenewLeaseResponse]
-	leave       *connect.Client[v1.LeaveRequest, v1.LeaveResponse]
+	register     *connect.Client[v1.RegisterRequest, v1.RegisterResponse]
+	assignments  *connect.Client[v1.AssignmentsRequest, v1.AssignmentsResponse]
+	report       *connect.Client[v1.ReportRequest, v1.ReportResponse]
+	awaitInquiry *connect.Client[v1.AwaitInquiryRequest, v1.AwaitInquiryResponse]
+	renewLease   *connect.Client[v1.RenewLeaseRequest, v1.RenewLeaseResponse]
+	leave        *connect.Client[v1.LeaveRequest, v1.LeaveResponse]
 }
 
 // Register calls tarn.v1.AgentService.Register.
@@ -141,6 +154,15 @@ func (c *agentServiceClient) Assignments(ctx context.Context, req *v1.Assignment
 // Report calls tarn.v1.AgentService.Report.
 func (c *agentServiceClient) Report(ctx context.Context, req *v1.ReportRequest) (*v1.ReportResponse, error) {
 	response, err := c.report.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// AwaitInquiry calls tarn.v1.AgentService.AwaitInquiry.
+func (c *agentServiceClient) AwaitInquiry(ctx context.Context, req *v1.AwaitInquiryRequest) (*v1.AwaitInquiryResponse, error) {
+	response, err := c.awaitInquiry.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -177,6 +199,9 @@ type AgentServiceHandler interface {
 	// Report sends the host's observed state to the leader. The agent calls it after a change and every
 	// few seconds.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
+	// AwaitInquiry is a long poll at the leader. It returns as soon as the leader has a new question for
+	// the host, which then fetches it with a report.
+	AwaitInquiry(context.Context, *v1.AwaitInquiryRequest) (*v1.AwaitInquiryResponse, error)
 	// RenewLease extends the agent's right to serve writes. The agent counts the lease from the time at
 	// which it SENT the request. Only the leader answers, after a quorum round that began after the
 	// request arrived.
@@ -211,6 +236,12 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(agentServiceMethods.ByName("Report")),
 		connect.WithHandlerOptions(opts...),
 	)
+	agentServiceAwaitInquiryHandler := connect.NewUnaryHandlerSimple(
+		AgentServiceAwaitInquiryProcedure,
+		svc.AwaitInquiry,
+		connect.WithSchema(agentServiceMethods.ByName("AwaitInquiry")),
+		connect.WithHandlerOptions(opts...),
+	)
 	agentServiceRenewLeaseHandler := connect.NewUnaryHandlerSimple(
 		AgentServiceRenewLeaseProcedure,
 		svc.RenewLease,
@@ -231,6 +262,8 @@ func NewAgentServiceHandler(svc AgentServiceHandler, opts ...connect.HandlerOpti
 			agentServiceAssignmentsHandler.ServeHTTP(w, r)
 		case AgentServiceReportProcedure:
 			agentServiceReportHandler.ServeHTTP(w, r)
+		case AgentServiceAwaitInquiryProcedure:
+			agentServiceAwaitInquiryHandler.ServeHTTP(w, r)
 		case AgentServiceRenewLeaseProcedure:
 			agentServiceRenewLeaseHandler.ServeHTTP(w, r)
 		case AgentServiceLeaveProcedure:
@@ -254,6 +287,10 @@ func (UnimplementedAgentServiceHandler) Assignments(context.Context, *v1.Assignm
 
 func (UnimplementedAgentServiceHandler) Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.AgentService.Report is not implemented"))
+}
+
+func (UnimplementedAgentServiceHandler) AwaitInquiry(context.Context, *v1.AwaitInquiryRequest) (*v1.AwaitInquiryResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.AgentService.AwaitInquiry is not implemented"))
 }
 
 func (UnimplementedAgentServiceHandler) RenewLease(context.Context, *v1.RenewLeaseRequest) (*v1.RenewLeaseResponse, error) {
