@@ -67,7 +67,7 @@ func (s *state) withAuditRecord(before *state, index uint64, cmd *raftv1.Command
 	return tx.s
 }
 
-func (s *state) lastAudit() (*tarnv1.AuditRecord, bool) { return s.audit.trees[0].Max() }
+func (s *state) lastAudit() (*tarnv1.AuditRecord, bool) { return s.audit.last() }
 
 // epochOf returns the id and epoch of the share that has the given id, or that owns the replica,
 // snapshot, access rule or lock with that id.

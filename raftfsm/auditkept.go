@@ -75,15 +75,12 @@ func (s *state) keptOf(actor string) iter.Seq[*raftv1.KeptAudit] {
 }
 
 // lastKept returns the link of an actor's newest record in the second table; nil if there is none.
-func (s *state) lastKept(actor string) (last *tarnv1.AuditLink) {
+func (s *state) lastKept(actor string) *tarnv1.AuditLink {
 	pivot := &raftv1.KeptAudit{Record: &tarnv1.AuditRecord{Actor: actor, Seq: ^uint64(0)}}
-	s.keptAudit.trees[keptByActor].DescendLessOrEqual(pivot, func(k *raftv1.KeptAudit) bool {
-		if k.GetRecord().GetActor() == actor {
-			last = k.GetLink()
-		}
-		return false
-	})
-	return last
+	if k := s.keptAudit.upTo(keptByActor, pivot); k.GetRecord().GetActor() == actor {
+		return k.GetLink()
+	}
+	return nil
 }
 
 // linkAudit returns the link that chains r to the actor's previous kept record. A nil before starts a

@@ -169,12 +169,9 @@ func (s *state) firstOutcome(actor string) (*raftv1.KeptOutcome, bool) {
 }
 
 // newestOutcome returns an actor's newest cached outcome; nil if there is none.
-func (s *state) newestOutcome(actor string) (newest *raftv1.KeptOutcome) {
-	s.outcomes.trees[outcomeByActor].DescendLessOrEqual(&raftv1.KeptOutcome{Actor: actor, Number: ^uint64(0)}, func(o *raftv1.KeptOutcome) bool {
-		if o.GetActor() == actor {
-			newest = o
-		}
-		return false
-	})
-	return newest
+func (s *state) newestOutcome(actor string) *raftv1.KeptOutcome {
+	if o := s.outcomes.upTo(outcomeByActor, &raftv1.KeptOutcome{Actor: actor, Number: ^uint64(0)}); o.GetActor() == actor {
+		return o
+	}
+	return nil
 }

@@ -67,7 +67,7 @@ func newState() *state {
 	}
 	s.usage = newTable(own, index[usageRow]{less: usageLess})
 	s.pools = newTable(own, index[poolRow]{less: poolLess})
-	s.watch = newTable(own, index[hostWatch]{less: func(a, b *hostWatch) bool { return a.host < b.host }})
+	s.watch = newTable(own, by(func(w *hostWatch) string { return w.host }))
 	return s
 }
 
@@ -80,7 +80,7 @@ func by[T any](keys ...func(*T) string) index[T] {
 			}
 		}
 		return false
-	}, same: func(a, b *T) bool { return keys[0](a) == keys[0](b) }}
+	}, same: func(a, b *T) bool { return keys[0](a) == keys[0](b) }, lead: keys[0]}
 }
 
 func sparse[T any](ix index[T], member func(*T) bool) index[T] {

@@ -1,15 +1,16 @@
 package raftfsm
 
 import (
+	"encoding/binary"
 	"iter"
 	"sync/atomic"
 
 	"github.com/google/btree"
 )
 
-// degree of the trees: 63 records per node keeps them four levels deep at a
-// million records, and a changed record copies about 2 KiB per index.
-const degree = 32
+// degree of the trees: 31 records per node keeps them five levels deep at a
+// million records, and a changed record copies about 3 KiB per index.
+const degree = 16
 
 // token identifies the transaction that may modify a table in place. No transaction holds the token of
 // a published table, so it never changes again.
@@ -25,6 +26,35 @@ type index[T any] struct {
 	// same reports whether two records agree in the first part of the key.
 	same   func(a, b *T) bool
 	member func(*T) bool
+	// lead returns the first part of the key, if that is a string. It may be nil.
+	lead func(*T) string
+}
+
+// row is a record in a tree. prefix has the first bytes of its key, which decide most comparisons. Reading the key
+// would cost two cache misses for each record that a search passes.
+type row[T any] struct {
+	prefix [2]uint64
+	record *T
+}
+
+func (ix index[T]) row(rec *T) row[T] {
+	var key [16]byte
+	if ix.lead != nil {
+		copy(key[:], ix.lead(rec))
+	}
+	return row[T]{[2]uint64{binary.BigEndian.Uint64(key[:8]), binary.BigEndian.Uint64(key[8:])}, rec}
+}
+
+func (ix index[T]) newTree() *btree.BTreeG[row[T]] {
+	return btree.NewG(degree, func(a, b row[T]) bool {
+		switch {
+		case a.prefix[0] != b.prefix[0]:
+			return a.prefix[0] < b.prefix[0]
+		case a.prefix[1] != b.prefix[1]:
+			return a.prefix[1] < b.prefix[1]
+		}
+		return ix.less(a.record, b.record)
+	})
 }
 
 // table is a set of records under several orders, the first of which is the
@@ -32,11 +62,11 @@ type index[T any] struct {
 // copies the nodes it touches.
 //
 // A radix tree with watch channels (go-memdb) needs 1,350 bytes per record and three indexes,
-// these trees 56: with a million replicas that decides whether the state fits.
+// these trees about 150: with a million replicas that decides whether the state fits.
 type table[T any] struct {
 	owner   *token
 	indexes []index[T]
-	trees   []*btree.BTreeG[*T]
+	trees   []*btree.BTreeG[row[T]]
 	// spare is a key that no reader is using; see borrowKey.
 	spare *atomic.Pointer[T]
 }
@@ -44,7 +74,7 @@ type table[T any] struct {
 func newTable[T any](owner *token, indexes ...index[T]) *table[T] {
 	t := &table[T]{owner: owner, indexes: indexes, spare: new(atomic.Pointer[T])}
 	for _, ix := range indexes {
-		t.trees = append(t.trees, btree.NewG(degree, btree.LessFunc[*T](ix.less)))
+		t.trees = append(t.trees, ix.newTree())
 	}
 	return t
 }
@@ -56,7 +86,7 @@ func mutable[T any](owner *token, slot **table[T]) *table[T] {
 	if t.owner == owner {
 		return t
 	}
-	c := &table[T]{owner: owner, indexes: t.indexes, spare: t.spare, trees: make([]*btree.BTreeG[*T], len(t.trees))}
+	c := &table[T]{owner: owner, indexes: t.indexes, spare: t.spare, trees: make([]*btree.BTreeG[row[T]], len(t.trees))}
 	for i, tree := range t.trees {
 		c.trees[i] = tree.Clone()
 	}
@@ -66,20 +96,20 @@ func mutable[T any](owner *token, slot **table[T]) *table[T] {
 
 // put inserts or replaces a record by primary key, and returns the previous one.
 func (t *table[T]) put(rec *T) (old *T, existed bool) {
-	old, existed = t.trees[0].ReplaceOrInsert(rec)
+	former, existed := t.trees[0].ReplaceOrInsert(t.indexes[0].row(rec))
 	for i := 1; i < len(t.trees); i++ {
-		t.reindex(i, old, rec)
+		t.reindex(i, former.record, rec)
 	}
-	return old, existed
+	return former.record, existed
 }
 
 func (t *table[T]) reindex(i int, old, rec *T) {
 	ix, tree := t.indexes[i], t.trees[i]
 	if old != nil && ix.holds(old) && (rec == nil || !ix.holds(rec) || ix.differ(old, rec)) {
-		tree.Delete(old)
+		tree.Delete(ix.row(old))
 	}
 	if rec != nil && ix.holds(rec) {
-		tree.ReplaceOrInsert(rec)
+		tree.ReplaceOrInsert(ix.row(rec))
 	}
 }
 
@@ -89,18 +119,36 @@ func (ix index[T]) differ(a, b *T) bool { return ix.less(a, b) || ix.less(b, a) 
 
 // remove deletes a record by primary key, and returns it.
 func (t *table[T]) remove(key *T) (*T, bool) {
-	old, existed := t.trees[0].Delete(key)
+	old, existed := t.trees[0].Delete(t.indexes[0].row(key))
 	if !existed {
 		return nil, false
 	}
 	for i := 1; i < len(t.trees); i++ {
-		t.reindex(i, old, nil)
+		t.reindex(i, old.record, nil)
 	}
-	return old, true
+	return old.record, true
 }
 
 // get returns the record with the primary key of key.
-func (t *table[T]) get(key *T) (*T, bool) { return t.trees[0].Get(key) }
+func (t *table[T]) get(key *T) (*T, bool) {
+	found, ok := t.trees[0].Get(t.indexes[0].row(key))
+	return found.record, ok
+}
+
+// last returns the record with the greatest primary key.
+func (t *table[T]) last() (*T, bool) {
+	found, ok := t.trees[0].Max()
+	return found.record, ok
+}
+
+// upTo returns the last record of index i that does not sort after pivot, or nil.
+func (t *table[T]) upTo(i int, pivot *T) (rec *T) {
+	t.trees[i].DescendLessOrEqual(t.indexes[i].row(pivot), func(r row[T]) bool {
+		rec = r.record
+		return false
+	})
+	return rec
+}
 
 // borrowKey returns an empty record to search with. Records are large, and a new one for each look-up would be most of a
 // leader's garbage.
@@ -120,13 +168,15 @@ func (t *table[T]) len() int { return t.trees[0].Len() }
 
 // all yields every record in the order of the primary key.
 func (t *table[T]) all() iter.Seq[*T] {
-	return func(yield func(*T) bool) { t.trees[0].Ascend(yield) }
+	return func(yield func(*T) bool) {
+		t.trees[0].Ascend(func(r row[T]) bool { return yield(r.record) })
+	}
 }
 
 // from yields the records of index i from pivot on, while same holds.
 func (t *table[T]) from(i int, pivot *T, same func(*T) bool) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
-		t.trees[i].AscendGreaterOrEqual(pivot, func(rec *T) bool { return same(rec) && yield(rec) })
+		t.trees[i].AscendGreaterOrEqual(t.indexes[i].row(pivot), func(r row[T]) bool { return same(r.record) && yield(r.record) })
 	}
 }
 
@@ -137,12 +187,12 @@ func (t *table[T]) with(i int, pivot *T) iter.Seq[*T] {
 
 // collect returns the records that with yields. It is faster than collecting them from the iterator.
 func (t *table[T]) collect(i int, pivot *T) []*T {
-	all, same := make([]*T, 0, 2), t.indexes[i].same
-	t.trees[i].AscendGreaterOrEqual(pivot, func(rec *T) bool {
-		if !same(pivot, rec) {
+	all, same, start := make([]*T, 0, 2), t.indexes[i].same, t.indexes[i].row(pivot)
+	t.trees[i].AscendGreaterOrEqual(start, func(r row[T]) bool {
+		if r.prefix != start.prefix || !same(pivot, r.record) {
 			return false
 		}
-		all = append(all, rec)
+		all = append(all, r.record)
 		return true
 	})
 	return all

@@ -31,7 +31,7 @@ func (f Fault) isLoss() bool { return f == HostSilent || f == PoolLost || f == D
 
 // faultOf returns why the active replica cannot serve, and since when by the leader's clock.
 func (r *round) faultOf(s *shareFacts) (Fault, time.Time) {
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok {
 		return NoFault, time.Time{}
 	}

@@ -61,7 +61,7 @@ func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 // needsAttestation reports whether the only possible proof that the owner does not write is an
 // operator's attestation, and no usable one was given.
 func (r *round) needsAttestation(s *shareFacts, attestation string) bool {
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok || r.hasFault(s, DatasetLost) { // its host confirms that
 		return false
 	}
@@ -117,7 +117,7 @@ func (r *round) proposeForce(f *tarnv1.Fencing) {
 // silent, or did not stop in time, or its final snapshot does not reach the target.
 func (r *round) mustForce(s *shareFacts, target *tarnv1.Replica) bool {
 	f := s.fencing
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok || !r.revocable(s) || r.obstacles(s, target) != 0 {
 		return false
 	}
@@ -138,6 +138,6 @@ const adviceOnReturn = " A promotion without --force moves the share without los
 // ownerReturned reports whether the owner of a forced promotion reports again and the promotion can
 // still be cancelled. That owner still has the data that the promotion would lose.
 func (r *round) ownerReturned(s *shareFacts) bool {
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	return ok && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && !r.ownerPoolLost(s)
 }

@@ -67,7 +67,7 @@ func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 		// Use the same function that writes the loss report of a real promotion.
 		out.Loss = r.loss(r.asForced(s, target), unproved)
 	}
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok {
 		return out
 	}

@@ -34,7 +34,7 @@ func (r *round) updateIsolation(s *shareFacts) {
 // value while the owner is silent, because the owner would not learn of a change.
 func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 	is := s.fencing.GetOnIsolation()
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	switch {
 	case !r.obs.Heard(owner.GetHostId()):
 		return is
@@ -52,7 +52,7 @@ func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 // restore that is unknown until the owner reports, since it may have got a standing right after the
 // backup.
 func (r *round) leaseEnds(s *shareFacts) bool {
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	unknown := slices.Contains(s.fencing.GetUnheardReplicaIds(), s.owner())
 	return !raftfsm.MayStand(s.Share) && !unknown && r.targetBound(s) && enforced(r.fenceClass(owner.GetHostId()))
 }

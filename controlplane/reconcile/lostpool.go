@@ -19,7 +19,7 @@ func (r *round) poolLost(rep *tarnv1.Replica) (since time.Time, lost bool) {
 }
 
 func (r *round) ownerPoolLost(s *shareFacts) bool {
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	_, lost := r.poolLost(owner)
 	return lost
 }
@@ -27,7 +27,7 @@ func (r *round) ownerPoolLost(s *shareFacts) bool {
 // ownerPoolStaysLost reports whether the owner's pool has been lost for as long as the timeout for a
 // silent host.
 func (r *round) ownerPoolStaysLost(s *shareFacts) bool {
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	since, lost := r.poolLost(owner)
 	return lost && r.obs.Now.Sub(since) >= max(r.obs.TTL, r.policy.Wait(r.view))
 }

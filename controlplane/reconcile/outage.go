@@ -19,7 +19,7 @@ const (
 
 // tellOutage adds a user message when a share stops being served. Manila's clients show no other sign of that.
 func (r *round) tellOutage(s *shareFacts) {
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok || !r.hasUntoldOutages(s, owner) {
 		return
 	}

@@ -77,7 +77,7 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 
 // begin proposes the command that stops the owner for the prepared promotion.
 func (r *round) begin(s *shareFacts) {
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	if !raftfsm.IsMember(s.Share) {
 		r.countMoves().stopping[owner.GetHostId()]++
 	}

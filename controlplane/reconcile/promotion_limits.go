@@ -22,7 +22,7 @@ type moves struct{ preparing, stopping map[string]int }
 // mayStop reports whether the share's owner may be stopped now under stopsAtOnce. The limit does not
 // apply once the preparation has timed out.
 func (r *round) mayStop(s *shareFacts) bool {
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	return r.countMoves().stopping[owner.GetHostId()] < stopsAtOnce || r.timeUp(s) || raftfsm.IsMember(s.Share)
 }
 

@@ -85,7 +85,7 @@ func (r *round) proof(s *shareFacts) (tarnv1.FencingProof, string) {
 	if p := f.GetProof(); p != unproved {
 		return p, f.GetProofDetail()
 	}
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok {
 		return unproved, ""
 	}
@@ -209,7 +209,7 @@ func compare(a, b string) int {
 }
 
 func (r *round) stonithTarget(s *shareFacts) (hostID string, rule int, due bool) {
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	if !ok || !s.fenced() || s.report(s.fencing.GetTargetReplicaId()) == nil || !r.silent(owner.GetHostId()) {
 		return "", 0, false
 	}

@@ -76,6 +76,6 @@ func (r *round) cancelOwnerGone(s *shareFacts, op, targetID string) {
 // ownerDown reports whether the owner has been silent, or its pool lost, for long enough to count as
 // down. A promotion that already blocks writes is not cancelled for one late report.
 func (r *round) ownerDown(s *shareFacts) bool {
-	owner, ok := r.view.Replica(s.owner())
+	owner, ok := s.ownerReplica()
 	return ok && r.obs.Missed(owner.GetHostId()) || r.ownerPoolStaysLost(s)
 }

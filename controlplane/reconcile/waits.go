@@ -108,7 +108,7 @@ func (r *round) describeLag(s *shareFacts, target *tarnv1.Replica) string {
 // returns the zero Wait if the promotion waits like a planned one.
 func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	p := s.fencing.GetPreparing()
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	switch obstacles := r.obstacles(s, target); {
 	case p.GetConsent() == nil:
 		return Wait{}
@@ -156,7 +156,7 @@ func (r *round) waitingForProof(s *shareFacts, detail bool) Wait {
 		}
 		return Wait{tarnv1.WaitReason_WAIT_REASON_LEADER, "the leader to commit the new active replica"}
 	}
-	owner, _ := r.view.Replica(s.owner())
+	owner := s.replica(s.owner())
 	host := owner.GetHostId()
 	switch trouble := r.obs.Stonith[s.fencing.GetOpId()].Trouble; {
 	case trouble != "" && detail:
