@@ -31,8 +31,8 @@ type workerFactory struct {
 	common replicate.Config // configuration shared by all workers
 	lent   workers.LentStates
 	order  exportOrder
-	// These limit how many endpoints are created, and how many replicas are deleted, at once.
-	slots, deletions slots
+	// These limit how many endpoints are created, members join them, and replicas are deleted, at once.
+	slots, joins, deletions slots
 }
 
 // factoryConfig has the parts of the agent that workers use.
@@ -70,6 +70,7 @@ func newWorkerFactory(c factoryConfig) (f *workerFactory, err error) {
 		factoryConfig: c,
 		order:         exportOrder{replicas: c.replicas},
 		slots:         make(slots, endpointsAtOnce),
+		joins:         make(slots, membersAtOnce),
 		deletions:     make(slots, deletionsAtOnce),
 	}
 	f.common = f.commonConfig()
@@ -140,7 +141,7 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 	c.Lacks.MountProperties = f.cfg.Storage == conf.StorageDir
 	c.Place = f.cfg.Layout().Place(as)
 	c.Lease = ownLease{f.lease, c.ReplicaID}
-	c.Exports = leasedExports{f.exports, f.slots, &f.order, f.replicas, f.pauses.without(f.lease.End), f.clients, c.ShareID, c.ReplicaID}
+	c.Exports = leasedExports{f.exports, f.slotsOf(as), &f.order, f.replicas, f.pauses.without(f.lease.End), f.clients, c.ShareID, c.ReplicaID}
 	if f.cfg.Export.Server == conf.ExportGanesha {
 		c.Cover = func(ctx context.Context, mountpoint string) error {
 			f.order.noteExported(as.GetReplicaId()) // a cover, too, has to outlast the exports around it
@@ -153,6 +154,14 @@ func (f *workerFactory) configOf(as *tarnv1.Assignment) (replicate.Config, error
 		c.Repeats = func(snapshot, earlier zfs.GUID) { f.offsite.ReplaceHead(as.GetReplicaId(), snapshot, earlier) }
 	}
 	return c, nil
+}
+
+// slotsOf returns the slots for the exports of a replica at its endpoint.
+func (f *workerFactory) slotsOf(as *tarnv1.Assignment) slots {
+	if as.GetMemberName() != "" {
+		return f.joins
+	}
+	return f.slots
 }
 
 // Make implements workers.Factory.

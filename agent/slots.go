@@ -11,6 +11,8 @@ type slots chan struct{}
 const (
 	// Creating hundreds of endpoints at once would delay the renewal of the existing ones.
 	endpointsAtOnce = 8
+	// The members of a tree share one endpoint, and the writes of its files.
+	membersAtOnce = 64
 	// Hundreds of deletions would keep the storage from serving the other shares.
 	deletionsAtOnce = 3
 	// slotTime is how long a slot is held at most, so that a hung file system does not block others.

@@ -91,7 +91,7 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 		return true
 	}
 	defer e.mu.Unlock()
-	s, changed := e.state(), false
+	s, changed := e.draft(), false
 	if len(s.Members) == 0 || e.closed.Load() {
 		return true
 	}

@@ -2,7 +2,7 @@ package endpoint
 
 import (
 	"cmp"
-	"fmt"
+	"errors"
 	"log/slog"
 	"maps"
 	"os"
@@ -20,38 +20,99 @@ import (
 type awaited struct {
 	dir string // "" records nothing
 
-	mu  sync.Mutex
-	all map[string]map[string]export.Export // by endpoint id, and by fsid
+	changes batch[ids]
+	mu      sync.Mutex
+	all     map[string]exports // by endpoint id
 }
 
-const awaitedSuffix = ".export"
+// exports are those of one endpoint, by fsid.
+type exports map[string]export.Export
+
+// ids is a set of endpoints.
+type ids map[string]bool
+
+const (
+	awaitedFile = "exports.json"
+	// formerSuffix ends the files of releases before 0.10, which have one export each.
+	formerSuffix = ".export"
+)
 
 func openAwaited(dir string) (*awaited, error) {
-	a := &awaited{dir: dir, all: map[string]map[string]export.Export{}}
+	a := &awaited{dir: dir, all: map[string]exports{}}
 	if dir == "" {
 		return a, nil
 	}
-	files, _ := filepath.Glob(filepath.Join(dir, "*", "*"+awaitedSuffix)) // the pattern is valid
+	files, _ := filepath.Glob(filepath.Join(dir, "*", awaitedFile)) // the pattern is valid
 	for _, file := range files {
-		var e export.Export
-		err := durable.LoadJSON(file, durable.Remade, &e)
-		if durable.IsDamaged(err) {
-			slog.Warn("clients of a service address may not wait for a share", "err", err)
-			continue
-		}
-		if err != nil {
+		var found exports
+		if err := load(file, &found); err != nil {
 			return nil, err
 		}
-		a.put(filepath.Base(filepath.Dir(file)), e)
+		a.all[filepath.Base(filepath.Dir(file))] = found
 	}
-	return a, nil
+	return a, a.migrate()
+}
+
+// load reads a record. A damaged one counts as empty.
+func load[T any](file string, to *T) error {
+	err := durable.LoadJSON(file, durable.Remade, to)
+	if durable.IsDamaged(err) {
+		slog.Warn("clients of a service address may not wait for a share", "err", err)
+		*to, err = *new(T), nil
+	}
+	return err
+}
+
+// migrate takes over the files with formerSuffix. If the disk has no room, they stay for the next start.
+func (a *awaited) migrate() error {
+	files, _ := filepath.Glob(filepath.Join(a.dir, "*", "*"+formerSuffix)) // the pattern is valid
+	for _, file := range files {
+		var e export.Export
+		if err := load(file, &e); err != nil {
+			return err
+		}
+		if e.FSID != "" {
+			a.put(filepath.Base(filepath.Dir(file)), e)
+		}
+	}
+	saved := ids{}
+	for _, file := range files {
+		id := filepath.Base(filepath.Dir(file))
+		if saved[id] = saved[id] || a.save(id) == nil; saved[id] {
+			_ = os.Remove(file) // the next start tries again
+		}
+	}
+	return nil
 }
 
 func (a *awaited) put(id string, e export.Export) {
 	if a.all[id] == nil {
-		a.all[id] = map[string]export.Export{}
+		a.all[id] = exports{}
 	}
 	a.all[id][e.FSID] = e
+}
+
+// save writes the exports of an endpoint. Without any it loses its directory. The caller holds a.mu.
+func (a *awaited) save(id string) error {
+	if len(a.all[id]) == 0 {
+		delete(a.all, id)
+		return os.RemoveAll(a.dirOf(id))
+	}
+	return cmp.Or(os.MkdirAll(a.dirOf(id), 0o700), durable.SaveJSON(filepath.Join(a.dirOf(id), awaitedFile), a.all[id]))
+}
+
+// change saves the endpoints that edit has changed. A full disk keeps no export from beginning or ending.
+func (a *awaited) change(edit func(changed ids)) {
+	save := func(changed ids) (err error) {
+		for id := range changed {
+			err = errors.Join(err, a.save(id))
+		}
+		if err != nil {
+			slog.Warn("after a boot, clients of a service address may not wait for a share", "err", err)
+		}
+		return nil
+	}
+	_ = a.changes.change(&a.mu, func() ids { return ids{} }, func(changed *ids) error { edit(*changed); return nil }, save)
 }
 
 // dirOf returns the directory of an endpoint, or "" if nothing is recorded.
@@ -63,48 +124,38 @@ func (a *awaited) dirOf(id string) string {
 }
 
 // add records an export of an endpoint. Its fsid must be a UUID.
-func (a *awaited) add(id string, e export.Export) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if old, ok := a.all[id][e.FSID]; a.dir == "" || !isID(e.FSID) || ok && old.Mountpoint == e.Mountpoint && old.Source == e.Source {
-		return nil
+func (a *awaited) add(id string, e export.Export) {
+	if a.dir == "" || !isID(e.FSID) {
+		return
 	}
-	if err := cmp.Or(os.MkdirAll(a.dirOf(id), 0o700), durable.SaveJSON(filepath.Join(a.dirOf(id), e.FSID+awaitedSuffix), e)); err != nil {
-		return fmt.Errorf("record export: %w", err)
-	}
-	a.put(id, e)
-	return nil
+	a.change(func(changed ids) {
+		if old, ok := a.all[id][e.FSID]; !ok || old.Mountpoint != e.Mountpoint || old.Source != e.Source {
+			a.put(id, e)
+			changed[id] = true
+		}
+	})
 }
 
 // drop forgets the exports for which gone returns true, and the clients of endpoints that have no export left.
-func (a *awaited) drop(gone func(id string, e export.Export) bool) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for id, exports := range a.all {
-		for fsid, e := range exports {
-			if !gone(id, e) {
-				continue
+func (a *awaited) drop(gone func(id string, e export.Export) bool) {
+	a.change(func(changed ids) {
+		for id, all := range a.all {
+			for fsid, e := range all {
+				if gone(id, e) {
+					delete(all, fsid)
+					changed[id] = true
+				}
 			}
-			name := filepath.Join(a.dirOf(id), fsid+awaitedSuffix)
-			if len(exports) == 1 {
-				name = a.dirOf(id)
-			}
-			if err := os.RemoveAll(name); err != nil {
-				return fmt.Errorf("forget export: %w", err)
-			}
-			delete(exports, fsid)
 		}
-	}
-	maps.DeleteFunc(a.all, func(_ string, exports map[string]export.Export) bool { return len(exports) == 0 })
-	return nil
+	})
 }
 
-// noteLockHolders adds the clients to the exports of an endpoint, in memory only. A group has them at its root, which is outermost.
+// noteLockHolders adds the clients to the exports of an endpoint, without saving them. A group has them at its root, which is outermost.
 func (a *awaited) noteLockHolders(id string, names [][]byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if exports := slices.Collect(maps.Values(a.all[id])); len(exports) > 0 {
-		root := slices.MinFunc(exports, func(x, y export.Export) int { return len(x.Mountpoint) - len(y.Mountpoint) })
+	if all := slices.Collect(maps.Values(a.all[id])); len(all) > 0 {
+		root := slices.MinFunc(all, func(x, y export.Export) int { return len(x.Mountpoint) - len(y.Mountpoint) })
 		root.LockHolders = names
 		a.put(id, root)
 	}
@@ -119,8 +170,8 @@ func (a *awaited) fsids(id string) []string {
 func (a *awaited) list() (all []export.Export) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, exports := range a.all {
-		all = slices.AppendSeq(all, maps.Values(exports))
+	for _, ofOne := range a.all {
+		all = slices.AppendSeq(all, maps.Values(ofOne))
 	}
 	return all
 }

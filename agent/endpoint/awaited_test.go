@@ -1,8 +1,10 @@
 package endpoint
 
 import (
-	"errors"
+	"encoding/json"
 	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/google/uuid"
@@ -10,23 +12,63 @@ import (
 	"tarn/agent/export"
 )
 
+func boot(t *testing.T, dir string) *awaited {
+	t.Helper()
+	a, err := openAwaited(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
 func TestAwaitedExportsOutlastABoot(t *testing.T) {
 	dir, id := t.TempDir(), uuid.NewString()
 	root, member := export.Export{Mountpoint: "/srv", FSID: uuid.NewString()}, export.Export{Mountpoint: "/srv/ann", FSID: uuid.NewString()}
-	boot := func() *awaited {
-		a, err := openAwaited(dir)
-		if err != nil {
+	a := boot(t, dir)
+	a.add(id, root)
+	a.add(id, member)
+	a.drop(func(_ string, e export.Export) bool { return e.FSID == member.FSID })
+	if got := boot(t, dir).fsids(id); len(got) != 1 || got[0] != root.FSID {
+		t.Errorf("awaited are %v", got)
+	}
+	boot(t, dir).drop(func(string, export.Export) bool { return true })
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("%v is left", left)
+	}
+}
+
+func TestAwaitedExportsOfEarlierReleasesAreTakenOver(t *testing.T) {
+	dir, id := t.TempDir(), uuid.NewString()
+	want := slices.Sorted(slices.Values([]string{uuid.NewString(), uuid.NewString()}))
+	files := map[string][]byte{"damaged": []byte("{")}
+	for _, fsid := range want {
+		files[fsid], _ = json.Marshal(export.Export{Mountpoint: "/srv/" + fsid, FSID: fsid})
+	}
+	if err := os.Mkdir(filepath.Join(dir, id), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(dir, id, name+".export"), text, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return a
 	}
-	a := boot()
-	err := errors.Join(a.add(id, root), a.add(id, member), a.drop(func(_ string, e export.Export) bool { return e.FSID == member.FSID }))
-	if got := boot().fsids(id); err != nil || len(got) != 1 || got[0] != root.FSID {
-		t.Errorf("awaited are %v: %v", got, err)
+	for range 2 {
+		if got := slices.Sorted(slices.Values(boot(t, dir).fsids(id))); !slices.Equal(got, want) {
+			t.Errorf("awaited are %v, want %v", got, want)
+		}
 	}
-	err = boot().drop(func(string, export.Export) bool { return true })
-	if left, _ := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("%v is left: %v", left, err)
+	if left, _ := os.ReadDir(filepath.Join(dir, id)); len(left) != 1 {
+		t.Errorf("the files are %v", left)
+	}
+}
+
+func TestClientsWaitAlthoughNothingCanBeRecorded(t *testing.T) {
+	dir, id := t.TempDir(), uuid.NewString()
+	a := boot(t, dir)
+	if err := os.WriteFile(filepath.Join(dir, id), nil, 0o600); err != nil { // in the place of its directory
+		t.Fatal(err)
+	}
+	if a.add(id, export.Export{Mountpoint: "/srv", FSID: uuid.NewString()}); len(a.fsids(id)) != 1 {
+		t.Errorf("awaited are %v", a.fsids(id))
 	}
 }

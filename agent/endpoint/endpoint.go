@@ -8,7 +8,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -40,7 +39,12 @@ type member struct {
 }
 
 func (s state) hasInner() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(s.Members)), func(m member) bool { return m.Inner })
+	for _, m := range s.Members {
+		if m.Inner {
+			return true
+		}
+	}
+	return false
 }
 
 type endpoint struct {
@@ -55,6 +59,7 @@ type endpoint struct {
 	suspect atomic.Bool  // the last check has failed
 	clients atomic.Value // Status.Clients
 
+	changes batch[state]
 	mu      sync.Mutex
 	server  *running // nil: none was started
 	renewed time.Time
@@ -62,13 +67,14 @@ type endpoint struct {
 	lockersNoted bool
 }
 
-// state returns a copy of the endpoint's current state.
-func (e *endpoint) state() state {
-	s := state{Members: map[string]member{}}
-	if known := e.known.Load(); known != nil {
-		s.Attachment, s.Grace = known.Attachment, known.Grace
-		maps.Copy(s.Members, known.Members)
-	}
+// state returns the endpoint's current state. The caller must not modify its members.
+func (e *endpoint) state() state { return *cmp.Or(e.known.Load(), &state{}) }
+
+// draft returns a copy of the state that may be modified.
+func (e *endpoint) draft() state {
+	s, members := e.state(), map[string]member{}
+	maps.Copy(members, s.Members)
+	s.Members = members
 	return s
 }
 
@@ -91,30 +97,52 @@ func (e *endpoint) save(s state) error {
 	return nil
 }
 
+// change edits the state and saves it. Without members it destroys the whole endpoint.
+func (e *endpoint) change(ctx context.Context, edit func(*state) error) error {
+	return e.changes.change(&e.mu, e.draft, edit, func(s state) error {
+		if len(s.Members) > 0 {
+			return e.save(s)
+		}
+		return e.destroy(ctx)
+	})
+}
+
+// destroy removes the endpoint. The caller holds e.mu.
+func (e *endpoint) destroy(ctx context.Context) error {
+	e.server.stop()
+	// Retire fails while a share is mounted below the directory.
+	if err := export.Retire(ctx, e.dir); err != nil {
+		return err
+	}
+	if err := e.state().Namespace.Destroy(); err != nil {
+		return err
+	}
+	defer e.closed.Store(true)
+	return os.RemoveAll(e.dir)
+}
+
 // join records a member, starts the endpoint's server if needed, and returns that server.
 func (e *endpoint) join(ctx context.Context, a netns.Attachment, grace time.Duration, mountpoint string, m member) (*running, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.closed.Load() {
-		return nil, errClosed
-	}
-	s := e.state()
-	if m.Inner || s.hasInner() {
-		// The server is named after its address, so the whole group has to leave the former one first.
-		if len(s.Members) > 0 && s.Address.Addr() != a.Address.Addr() {
-			return nil, errClosed
+	err := e.change(ctx, func(s *state) error {
+		// The server is named after its address, so a whole group has to leave the former one first.
+		readdressed := len(s.Members) > 0 && s.Address.Addr() != a.Address.Addr()
+		if e.closed.Load() || readdressed && (m.Inner || s.hasInner()) {
+			return errClosed
 		}
-	}
-	if s.Attachment != a {
-		if err := a.Namespace.Disconnect(); err != nil {
-			return nil, err
+		if s.Attachment != a {
+			if err := a.Namespace.Disconnect(); err != nil {
+				return err
+			}
 		}
-	}
-	s.Attachment, s.Grace, s.Members[mountpoint] = a, grace, m
-	if err := e.save(s); err != nil {
+		s.Attachment, s.Grace, s.Members[mountpoint] = a, grace, m
+		return nil
+	})
+	if err != nil {
 		return nil, err
 	}
-	err := e.start(ctx)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	err = e.start(ctx)
 	return e.server, err
 }
 
@@ -139,22 +167,14 @@ func (e *endpoint) leave(ctx context.Context, mountpoint string) error {
 	if err := e.unexport(ctx, mountpoint); err != nil {
 		return err
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	s := e.state()
-	if delete(s.Members, mountpoint); len(s.Members) > 0 {
-		return e.save(s)
-	}
-	e.server.stop()
-	// Retire fails while a share is mounted below the directory.
-	if err := export.Retire(ctx, e.dir); err != nil {
-		return err
-	}
-	if err := s.Namespace.Destroy(); err != nil {
-		return err
-	}
-	defer e.closed.Store(true)
-	return os.RemoveAll(e.dir)
+	return e.forget(ctx, mountpoint)
+}
+
+func (e *endpoint) forget(ctx context.Context, mountpoint string) error {
+	return e.change(ctx, func(s *state) error {
+		delete(s.Members, mountpoint)
+		return nil
+	})
 }
 
 // noteLockHolders asks the server once after it has lost its address, since each member that leaves ends its locks.

@@ -101,7 +101,8 @@ func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 		servesNFS := (id == service.GetId() || id == server.GetId()) && !service.GetInHost()
 		return e.Mountpoint == mountpoint && (e.FSID != want.GetFsid() || !servesNFS)
 	}
-	if err := cmp.Or(h.leave(ctx, mountpoint, service, server), h.awaited.drop(outdated)); err != nil {
+	err = h.leave(ctx, mountpoint, service, server)
+	if h.awaited.drop(outdated); err != nil {
 		return nil, nil, err
 	}
 	if service != nil && want.GetServiceOnly() {
@@ -149,9 +150,7 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 	table, _ := mounts.Current() // the server reports a share that is not mounted
 	mount, _ := table.At(mountpoint)
 	if !attachment.InHost {
-		if err := h.awaited.add(at.GetId(), export.Export{Mountpoint: mountpoint, FSID: want.GetFsid(), Source: mount.Source}); err != nil {
-			return nil, nil, err
-		}
+		h.awaited.add(at.GetId(), export.Export{Mountpoint: mountpoint, FSID: want.GetFsid(), Source: mount.Source})
 	}
 	m := member{Replica: cmp.Or(want.GetService().GetId(), path.Base(at.GetPath())), Path: at.GetPath(), End: time.Duration(want.GetLeaseEnd()), Inner: want.GetMember()}
 	server, err := e.join(ctx, attachment, at.GetLockGrace().AsDuration(), mountpoint, m)
@@ -167,8 +166,14 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 
 // Remove removes a mountpoint's service address, and then its exports.
 func (h *Host) Remove(ctx context.Context, mountpoint string) error {
+	defer h.forget(mountpoint)
 	err := h.leave(ctx, mountpoint)
-	return cmp.Or(h.Server.Remove(ctx, mountpoint), err, h.awaited.drop(func(_ string, e export.Export) bool { return e.Mountpoint == mountpoint }))
+	return cmp.Or(h.Server.Remove(ctx, mountpoint), err)
+}
+
+// forget ends the wait of a mountpoint's clients at the endpoints.
+func (h *Host) forget(mountpoint string) {
+	h.awaited.drop(func(_ string, e export.Export) bool { return e.Mountpoint == mountpoint })
 }
 
 // cover is like Remove, for a dataset that stays mounted.
@@ -177,11 +182,12 @@ func (h *Host) cover(ctx context.Context, mountpoint string) error {
 	if !ok {
 		return h.Remove(ctx, mountpoint)
 	}
+	defer h.forget(mountpoint)
 	err := h.leave(ctx, mountpoint)
 	for _, e := range h.all() {
 		err = cmp.Or(err, e.cover(ctx, mountpoint))
 	}
-	return cmp.Or(own.Cover(ctx, mountpoint), err, h.awaited.drop(func(_ string, e export.Export) bool { return e.Mountpoint == mountpoint }))
+	return cmp.Or(own.Cover(ctx, mountpoint), err)
 }
 
 // Suspend is like Remove, for a share that this host is expected to serve again. The clients of the kernel's NFS
@@ -197,11 +203,11 @@ func (h *Host) Suspend(ctx context.Context, mountpoint string) error {
 // Dismiss removes the exports with an fsid that are not in force, so that their waiting clients get an error.
 func (h *Host) Dismiss(ctx context.Context, fsid string) error {
 	members := h.members()
-	err := h.awaited.drop(func(_ string, e export.Export) bool { return e.FSID == fsid && members[e.Mountpoint] == "" })
+	h.awaited.drop(func(_ string, e export.Export) bool { return e.FSID == fsid && members[e.Mountpoint] == "" })
 	if own, ok := h.Server.(suspender); ok {
-		return cmp.Or(own.Dismiss(ctx, fsid), err)
+		return own.Dismiss(ctx, fsid)
 	}
-	return err
+	return nil
 }
 
 // members returns the replica of each mountpoint that an endpoint serves.

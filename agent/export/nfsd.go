@@ -54,16 +54,15 @@ type Nfsd struct {
 	channels map[string]*os.File
 
 	changing sync.Mutex // serializes starting and stopping the server
-	mu       sync.Mutex
-	table    *table
-	open     map[string]map[string]bool // by cache: the upcalls that wait for a share
+	table    *sharedTable
+	open     map[string]map[string]bool // by cache: the upcalls that wait for a share; guarded by table.mu
 }
 
 // NewNfsd reads the table, if there is one. It starts nothing.
 func NewNfsd(config NfsdConfig) (*Nfsd, error) {
 	table, err := openTable(config.Table)
 	return &Nfsd{
-		config: config, where: nfsdPlace{config.Dir, config.Namespace}, table: table,
+		config: config, where: nfsdPlace{config.Dir, config.Namespace}, table: &sharedTable{table: table},
 		ready: make(chan struct{}), starting: make(chan struct{}, 1), channels: map[string]*os.File{},
 		open: map[string]map[string]bool{cacheClients: {}, cacheHandles: {}, cacheExports: {}},
 	}, err
@@ -121,11 +120,11 @@ func (n *Nfsd) apply(export Export, lockHolders [][]byte) (err error) {
 	if export.Source, err = mountedAt(export.Mountpoint); err != nil {
 		return err
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	if err := n.put(export); err != nil {
+	if err := n.table.edit(func() error { return n.put(export) }, nil); err != nil {
 		return err
 	}
+	n.changing.Lock()
+	defer n.changing.Unlock()
 	if !export.Member { // a member comes with the mounts of its group's root
 		if err := n.where.offer(export); err != nil {
 			return err
@@ -137,14 +136,13 @@ func (n *Nfsd) apply(export Export, lockHolders [][]byte) (err error) {
 	} else if n.where.kernel().checkRunning() != nil {
 		return nil
 	}
-	n.mu.Lock() // wait for any upcall answer that is based on the old rules
-	defer n.mu.Unlock()
+	n.table.mu.Lock() // wait for any upcall answer that is based on the old rules
+	defer n.table.mu.Unlock()
 	return n.where.flush()
 }
 
+// put is an edit of the table.
 func (n *Nfsd) put(export Export) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	if err := errors.Join(checkFSID(export.FSID), n.table.checkConflict(export)); err != nil {
 		return err
 	}
@@ -179,9 +177,9 @@ func serverName(host string) string { return "tarn-" + host }
 
 // Remove removes the export of a mountpoint. It stops the server if that was the last export.
 func (n *Nfsd) Remove(ctx context.Context, mountpoint string) error {
-	n.mu.Lock()
+	n.table.mu.Lock()
 	export, ok := n.table.at(mountpoint)
-	n.mu.Unlock()
+	n.table.mu.Unlock()
 	if !ok {
 		return nil
 	}
@@ -197,17 +195,16 @@ func (n *Nfsd) Remove(ctx context.Context, mountpoint string) error {
 	if err != nil {
 		return fmt.Errorf("remove export %s: %w", mountpoint, err)
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.table.remove(mountpoint)
+	return n.forget(mountpoint)
+}
+
+func (n *Nfsd) forget(mountpoint string) error {
+	return n.table.edit(func() error { return n.table.remove(mountpoint) }, nil)
 }
 
 // removeMember removes the export of a member. Its mount in the server's root goes with its real mount.
 func (n *Nfsd) removeMember(export Export) error {
-	n.mu.Lock()
-	err := n.table.remove(export.Mountpoint)
-	n.mu.Unlock()
-	if err != nil || n.where.kernel().checkRunning() != nil {
+	if err := n.forget(export.Mountpoint); err != nil || n.where.kernel().checkRunning() != nil {
 		return err
 	}
 	return errors.Join(unlessGone(n.where.flush()), n.where.kernel().unlock(export.Mountpoint))
@@ -215,7 +212,5 @@ func (n *Nfsd) removeMember(export Export) error {
 
 // List returns all exports by mountpoint, as recorded.
 func (n *Nfsd) List(context.Context) ([]Export, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.table.list(), nil
+	return n.table.exports(), nil
 }

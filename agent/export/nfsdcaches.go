@@ -72,8 +72,8 @@ func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 		for cache, channel := range n.channels {
 			group.Go(func() error {
 				return eachUpcall(ctx, channel, time.Hour, func(question []byte) {
-					n.mu.Lock()
-					defer n.mu.Unlock()
+					n.table.mu.Lock()
+					defer n.table.mu.Unlock()
 					n.reply(cache, string(question))
 				})
 			})
@@ -84,7 +84,7 @@ func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 	})
 }
 
-// reply answers an upcall, unless the answer is a refusal that an awaited share may change. The caller holds n.mu.
+// reply answers an upcall, unless the answer is a refusal that an awaited share may change. The caller holds n.table.mu.
 func (n *Nfsd) reply(cache, question string) {
 	answer := n.answer(cache, question, time.Now())
 	if strings.HasSuffix(answer, " \n") && n.awaits(cache, question) {
@@ -109,8 +109,8 @@ func (n *Nfsd) awaits(cache, question string) bool {
 }
 
 func (n *Nfsd) answerOpenUpcalls() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.table.mu.Lock()
+	defer n.table.mu.Unlock()
 	for cache, questions := range n.open {
 		for question := range questions {
 			n.reply(cache, question)
@@ -299,10 +299,10 @@ func (n *Nfsd) optionsOf(client, dir string) string {
 	return ""
 }
 
-// mountable is like reachedBy but locks n.mu, for use by the MOUNT protocol.
+// mountable is like reachedBy but locks n.table.mu, for use by the MOUNT protocol.
 func (n *Nfsd) mountable(client netip.Addr) []Export {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.table.mu.Lock()
+	defer n.table.mu.Unlock()
 	return n.reachedBy(client.String())
 }
 
