@@ -41,6 +41,8 @@ type slowTree struct {
 	// each is the time of a mount or unmount, and the mount of the replica broken fails.
 	each   time.Duration
 	broken string
+	// patient makes a task wait for the other members, where it would be refused.
+	patient bool
 	// awaits is called when a replica waits for the mounts of the others. It may be nil.
 	awaits func(replicaID string)
 
@@ -128,12 +130,14 @@ func (s *slowTree) Do(ctx context.Context, op inplace.Op, p inplace.Place) error
 	}
 	i, _ := strconv.Atoi(p.Replica)
 	for _, other := range map[inplace.Op][]*tarnv1.Assignment{inplace.Mount: s.all[:i], inplace.Clear: s.all[i+1:], inplace.AwaitMounts: s.all}[op] {
-		if d, _ := s.Dataset(ctx, other.GetDataset()); d.Mounted == (op == inplace.Clear) {
-			return inplace.Refusal("it waits")
+		for s.isMounted(ctx, other) == (op == inplace.Clear) {
+			if !s.patient || loop.Sleep(ctx, time.Millisecond) != nil {
+				return inplace.Refusal("it waits")
+			}
 		}
 	}
 	switch {
-	case op == inplace.AwaitMounts || loop.Sleep(ctx, s.each) != nil:
+	case op == inplace.AwaitMounts || op == inplace.Leave || loop.Sleep(ctx, s.each) != nil:
 	case op == inplace.Clear:
 		s.note("unmount " + p.Replica)
 	case p.Replica == s.broken:
@@ -142,6 +146,11 @@ func (s *slowTree) Do(ctx context.Context, op inplace.Op, p inplace.Place) error
 		return s.Mount(ctx, s.all[i].GetDataset())
 	}
 	return nil
+}
+
+func (s *slowTree) isMounted(ctx context.Context, as *tarnv1.Assignment) bool {
+	d, _ := s.Dataset(memzfs.WithoutHooks(ctx), as.GetDataset())
+	return d.Mounted
 }
 
 type snapshotSpy struct {

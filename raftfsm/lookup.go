@@ -25,8 +25,8 @@ func (s *state) Share(id string) (*tarnv1.Share, bool) {
 	if id == "" { // as for the group of a share that has none
 		return nil, false
 	}
-	key := s.shares.borrowKey()
-	defer s.shares.returnKey(key)
+	key := s.shares.borrowKey(0)
+	defer s.shares.returnKey(0, key)
 	key.Id = id
 	return s.shares.get(key)
 }
@@ -53,14 +53,14 @@ func (s *state) SharesFromSnapshot(snapshotID string) iter.Seq[*tarnv1.Share] {
 
 // Replica returns the replica with the id.
 func (s *state) Replica(id string) (*tarnv1.Replica, bool) {
-	key := s.replicas.borrowKey()
-	defer s.replicas.returnKey(key)
+	key := s.replicas.borrowKey(0)
+	defer s.replicas.returnKey(0, key)
 	key.Id = id
 	return s.replicas.get(key)
 }
 
 func (s *state) replicasOf(shareID string) iter.Seq[*tarnv1.Replica] {
-	return s.replicas.with(replicaByShare, &tarnv1.Replica{ShareId: shareID})
+	return s.replicas.withBorrowed(replicaByShare, func(r *tarnv1.Replica) { r.ShareId = shareID })
 }
 
 // ReplicasOnHost yields the replicas on all pools of the host.
@@ -70,8 +70,8 @@ func (s *state) ReplicasOnHost(hostID string) iter.Seq[*tarnv1.Replica] {
 
 // ReplicasOfShare lists the share's replicas, oldest first, in a fresh slice.
 func (s *state) ReplicasOfShare(shareID string) []*tarnv1.Replica {
-	key := s.replicas.borrowKey()
-	defer s.replicas.returnKey(key)
+	key := s.replicas.borrowKey(replicaByShare)
+	defer s.replicas.returnKey(replicaByShare, key)
 	key.ShareId = shareID
 	all := s.replicas.collect(replicaByShare, key)
 	slices.SortFunc(all, func(a, b *tarnv1.Replica) int {
@@ -95,7 +95,7 @@ func (s *state) Snapshot(id string) (*tarnv1.Snapshot, bool) {
 
 // SnapshotsOfShare yields the share's snapshots.
 func (s *state) SnapshotsOfShare(shareID string) iter.Seq[*tarnv1.Snapshot] {
-	return s.snapshots.with(snapshotByShare, &tarnv1.Snapshot{ShareId: shareID})
+	return s.snapshots.withBorrowed(snapshotByShare, func(snap *tarnv1.Snapshot) { snap.ShareId = shareID })
 }
 
 // SnapshotsOfProject yields the project's snapshots.
@@ -152,8 +152,8 @@ func (s *state) MessagesOfProject(project string) iter.Seq[*tarnv1.UserMessage] 
 
 // Host returns the host with the id.
 func (s *state) Host(id string) (*tarnv1.Host, bool) {
-	key := s.hosts.borrowKey()
-	defer s.hosts.returnKey(key)
+	key := s.hosts.borrowKey(0)
+	defer s.hosts.returnKey(0, key)
 	key.Id = id
 	return s.hosts.get(key)
 }

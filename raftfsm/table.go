@@ -67,12 +67,12 @@ type table[T any] struct {
 	owner   *token
 	indexes []index[T]
 	trees   []*btree.BTreeG[row[T]]
-	// spare is a key that no reader is using; see borrowKey.
-	spare *atomic.Pointer[T]
+	// spare has, for each index, a key that no reader is using; see borrowKey.
+	spare []atomic.Pointer[T]
 }
 
 func newTable[T any](owner *token, indexes ...index[T]) *table[T] {
-	t := &table[T]{owner: owner, indexes: indexes, spare: new(atomic.Pointer[T])}
+	t := &table[T]{owner: owner, indexes: indexes, spare: make([]atomic.Pointer[T], len(indexes))}
 	for _, ix := range indexes {
 		t.trees = append(t.trees, ix.newTree())
 	}
@@ -150,19 +150,16 @@ func (t *table[T]) upTo(i int, pivot *T) (rec *T) {
 	return rec
 }
 
-// borrowKey returns an empty record to search with. Records are large, and a new one for each look-up would be most of a
-// leader's garbage.
-func (t *table[T]) borrowKey() *T {
-	if key := t.spare.Swap(nil); key != nil {
+// borrowKey returns a record to search index i with. The caller sets the first part of that index's key, and no other
+// field. Records are large, and a new one for each look-up would be most of a leader's garbage.
+func (t *table[T]) borrowKey(i int) *T {
+	if key := t.spare[i].Swap(nil); key != nil {
 		return key
 	}
 	return new(T)
 }
 
-func (t *table[T]) returnKey(key *T) {
-	*key = *new(T)
-	t.spare.Store(key)
-}
+func (t *table[T]) returnKey(i int, key *T) { t.spare[i].Store(key) }
 
 func (t *table[T]) len() int { return t.trees[0].Len() }
 
@@ -183,6 +180,16 @@ func (t *table[T]) from(i int, pivot *T, same func(*T) bool) iter.Seq[*T] {
 // with yields the records of index i that agree with pivot in the first part of the key.
 func (t *table[T]) with(i int, pivot *T) iter.Seq[*T] {
 	return t.from(i, pivot, func(rec *T) bool { return t.indexes[i].same(pivot, rec) })
+}
+
+// withBorrowed is with for a pivot from borrowKey, which fill completes.
+func (t *table[T]) withBorrowed(i int, fill func(pivot *T)) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		pivot := t.borrowKey(i)
+		defer t.returnKey(i, pivot)
+		fill(pivot)
+		t.with(i, pivot)(yield)
+	}
 }
 
 // collect returns the records that with yields. It is faster than collecting them from the iterator.

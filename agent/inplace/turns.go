@@ -26,7 +26,7 @@ type turns struct {
 func (t *turns) mounts() []zfs.Mounted {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if table, _ := mounts.Current(); !slices.Equal(table, t.table) { // an unreadable table has no mounts
+	if table, _ := mounts.Current(); !table.Is(t.table) { // an unreadable table has no mounts
 		t.table, t.sorted = table, zfs.MountsIn(table)
 	}
 	return t.sorted
