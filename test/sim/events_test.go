@@ -60,6 +60,7 @@ var calls = []event{
 	{"delete-copy", 2, chooser.anyCopy, (*world).deleteCopy},
 	{"allow", 1, chooser.newClient, valid((*world).allow)},
 	{"deny", 4, chooser.allowedClient, (*world).deny},
+	{"read-only", 0, chooser.allowedClient, (*world).limitToReading},
 	{"on-isolation", 0, nil, (*world).setOnIsolation},
 	{"promote", 4, chooser.anyCopy, (*world).promote},
 	{"promote-or-fail-over", 0, nil, (*world).promoteOrFailOver},

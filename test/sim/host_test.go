@@ -42,6 +42,8 @@ type host struct {
 	toolRuns bool
 	// stoppedCleanly is when its agent first ended after it was told to stop.
 	stoppedCleanly time.Time
+	// registeredAgain is when the log got another agent of it, or zero if the last one has ended like that, too.
+	registeredAgain time.Time
 
 	troubles
 	pool    atomic.Pointer[memzfs.Host]

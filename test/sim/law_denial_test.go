@@ -2,12 +2,14 @@ package sim
 
 import (
 	"encoding/json"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"tarn/agent/export"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -53,6 +55,23 @@ func (o *oracle) checkDenials() {
 		for _, m := range slices.Concat(o.mounts, o.givenBack) {
 			if strings.Contains(m.machine.host.clientsOf(m.path), client) {
 				o.w.broken(deniedStaysOut, "%s reads %s on %s", client, o.nameOf(m.share), m.machine.name)
+			}
+		}
+	}
+}
+
+// checkLevels demands that a client whose limitation to reading is done can write nowhere.
+func (o *oracle) checkLevels() {
+	for client, rule := range o.denials.allowed {
+		stored, _ := o.log.AccessRule(rule.GetId())
+		if stored.GetAccessLevel() != tarnv1.AccessLevel_ACCESS_LEVEL_RO || o.log.ExpandRule(stored).GetState() != tarnv1.AccessRuleState_ACCESS_RULE_STATE_ACTIVE {
+			continue
+		}
+		for _, m := range o.mounts {
+			var clients []export.Client
+			_ = json.Unmarshal([]byte(m.machine.host.clientsOf(m.path)), &clients) // without a table it has no clients
+			if slices.Contains(clients, export.Client{Prefix: netip.MustParsePrefix(client)}) {
+				o.w.broken(deniedStaysOut, "%s may only read, and writes %s on %s", client, o.nameOf(m.share), m.machine.name)
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // longestLag is three times the RPO. A copy that replicates is never so far behind.
@@ -104,14 +105,25 @@ func (o *oracle) checkNoLossAfterShutdown(s *tarnv1.Share) {
 	}
 }
 
-// checkForecast demands the same of the plan of a failover.
+// checkForecast demands the same of the plan of a failover, and that this takes no copy far behind while one is in sync.
 func (o *oracle) checkForecast(plan *tarnv1.PreviewFailoverResponse) {
 	for _, s := range plan.GetShares() {
-		inSync := s.GetHostName() != "" && slices.Contains(o.service.heirsOf(s.GetShareId()), o.w.machine(s.GetHostName()))
-		if behind := s.GetBehind().AsDuration(); inSync && behind > longestLag {
-			o.w.broken(lossIsAsStated, "a failover of %s is said to lose %s, and %s was in sync", s.GetShareName(), behind, s.GetHostName())
+		behind, isRunning := s.GetBehind().AsDuration(), s.GetOpId() != "" // a promotion that runs keeps its target
+		for _, heir := range o.service.heirsOf(s.GetShareId()) {
+			isEligible := heir.name == s.GetHostName() || !isRunning && o.standsBy(o.shareWith(s.GetShareId()), heir)
+			if isEligible && behind > longestLag {
+				o.w.broken(lossIsAsStated, "a failover of %s is said to lose %s, and %s was in sync", s.GetShareName(), behind, heir.name)
+			}
 		}
 	}
+}
+
+// standsBy reports whether nothing speaks against a host's copy: the host is well, and neither is on its way out.
+func (o *oracle) standsBy(s *tarnv1.Share, m *machine) bool {
+	record, _ := o.log.Host(m.host.id)
+	isWell := o.service.hosts[m].led.lasts(learningTime) && !m.host.any()
+	stays := record.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED && o.replicaOn(s, m).GetStatus() == tarnv1.Status_STATUS_AVAILABLE
+	return isWell && stays
 }
 
 // checkLoss demands that the writes which a new writer lacks were stated as lost, for this very member.
@@ -123,12 +135,10 @@ func (o *oracle) checkLoss(l *ledger, m mount, missing []*version) {
 		return
 	}
 	loss.settled = l.settledAt.After(loss.last.at)
-	// An agent that has ended cleanly may be started again, and serve on unheard. Only its return can show that.
-	unchecked := func(l *tarnv1.Loss) bool { return statementOf(l).covers(loss.last) }
-	if loss.unchecked = slices.ContainsFunc(o.shareWith(m.share).GetUncheckedLosses(), unchecked); loss.unchecked {
-		if stopped := l.writer.machine.host.stoppedCleanly; stopped.IsZero() || loss.first.at.Before(stopped) {
-			o.w.broken(writesAreKept, "%s is said to have stopped cleanly, and lacks the write of %s", o.nameOf(m.share), o.clock(loss.first.at))
-		}
+	unchecked := o.shareWith(m.share).GetUncheckedLosses()
+	if i := slices.IndexFunc(unchecked, func(l *tarnv1.Loss) bool { return statementOf(l).covers(loss.last) }); i >= 0 {
+		loss.unchecked = true
+		o.checkCleanStop(l.writer.machine.host, m, loss, statementOf(unchecked[i]))
 		return
 	}
 	for _, v := range missing {
@@ -140,6 +150,25 @@ func (o *oracle) checkLoss(l *ledger, m mount, missing []*version) {
 	// Earlier epochs are missing only if the target has never followed the last owner. Those losses had consents of their own.
 	if i := slices.IndexFunc(missing, func(v *version) bool { return v.epoch+1 == m.epoch }); i >= 0 {
 		o.checkConsent(m, &realLoss{first: missing[i], last: loss.last})
+	}
+}
+
+// checkCleanStop judges a loss that was put down to a clean stop. An agent that has ended cleanly may be started again, and
+// serve on unheard. Only its return can show that. Once another agent has registered, the stop says nothing.
+func (o *oracle) checkCleanStop(former *host, m mount, loss *realLoss, said statedLoss) {
+	hadStopped := !former.stoppedCleanly.IsZero() && !loss.first.at.Before(former.stoppedCleanly)
+	wasBack := !former.registeredAgain.IsZero() && former.registeredAgain.Before(said.to)
+	if !hadStopped || wasBack {
+		o.w.broken(writesAreKept, "%s is said to have stopped cleanly, and lacks the write of %s", o.nameOf(m.share), o.clock(loss.first.at))
+	}
+}
+
+func (o *oracle) noteRegistrations(before *raftfsm.View) {
+	for _, m := range o.w.hosts {
+		was, _ := before.Host(m.host.id)
+		if is, _ := o.log.Host(m.host.id); is.GetSessionId() != was.GetSessionId() && m.host.registeredAgain.IsZero() {
+			m.host.registeredAgain = time.Now()
+		}
 	}
 }
 

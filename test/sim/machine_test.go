@@ -176,6 +176,7 @@ func (w *world) isDue(m *machine, d *daemon) bool {
 			d.due = time.Now()
 		case p.ctx.Err() != nil:
 			m.host.stoppedCleanly = cmp.Or(m.host.stoppedCleanly, time.Now().Add(-tick))
+			m.host.registeredAgain = time.Time{}
 		case !w.refuses(p.err):
 			w.broken(settles, "a daemon of %s has ended by itself: %v", m.name, p.err)
 		}

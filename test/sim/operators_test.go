@@ -123,6 +123,12 @@ func (w *world) deny(args []string) error {
 	return err
 }
 
+func (w *world) limitToReading(args []string) error {
+	req := &tarnv1.UpdateAccessRuleRequest{Id: w.oracle.denials.allowed[args[0]].GetId(), AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RO}
+	_, err := ask(w, w.api.AccessRules.UpdateAccessRule, req)
+	return err
+}
+
 func (w *world) promote(args []string) error {
 	target := w.replicaNamed(args)
 	_, err := ask(w, w.api.Replicas.PromoteReplica, &tarnv1.PromoteReplicaRequest{Id: target.GetId(), OpId: uuid.NewString()})
