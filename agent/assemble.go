@@ -303,6 +303,7 @@ func (a *Agent) newReporter() *reporter {
 		inquiries:   inquiry.NewQueue(a.newExaminer().Answer, a.wake.report),
 		reports:     a.reports,
 		news:        a.wake.report,
+		newLeader:   loop.NewSignal(),
 		live:        a.liveness,
 		clients:     &a.clients,
 		closedPorts: a.ports.closed,

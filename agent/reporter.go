@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -40,6 +41,7 @@ type reporter struct {
 	inquiries   *inquiry.Queue
 	reports     *reports
 	news        loop.Signal
+	newLeader   loop.Signal // a leader wants a full report, as one does that has just been elected
 	live        *liveness
 	clients     *connections
 	closedPorts func() []string
@@ -61,15 +63,32 @@ func (r *reporter) Run(ctx context.Context) error {
 // questions wait for the next regular report.
 func (r *reporter) listen(ctx context.Context) error {
 	for ctx.Err() == nil {
-		wait := pollTime()
-		resp, err := r.control.AwaitInquiry(ctx, &tarnv1.AwaitInquiryRequest{HostId: r.control.host, MaxWait: durationpb.New(wait)})
-		if err != nil {
-			_ = loop.Sleep(ctx, wait)
-		} else if resp.GetAsked() {
-			r.news.Send()
+		poll, end := context.WithCancel(ctx)
+		var polling sync.WaitGroup
+		polling.Go(func() {
+			defer end()
+			r.awaitInquiry(poll)
+		})
+		select {
+		case <-poll.Done():
+		case <-r.newLeader:
 		}
+		end()
+		polling.Wait()
 	}
 	return nil
+}
+
+func (r *reporter) awaitInquiry(ctx context.Context) {
+	wait := pollTime()
+	resp, err := r.control.AwaitInquiry(ctx, &tarnv1.AwaitInquiryRequest{HostId: r.control.host, MaxWait: durationpb.New(wait)})
+	if resp.GetAsked() {
+		r.news.Send()
+	}
+	if err != nil && ctx.Err() == nil {
+		r.cfg.Logger.Debug("the poll for questions has failed", "err", err)
+		_ = loop.Sleep(ctx, wait)
+	}
 }
 
 // send is the report loop. It runs until ctx ends.
@@ -153,6 +172,9 @@ func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err erro
 		r.peers.revoke(resp.GetRevocations())
 		r.inquiries.Sent(req.GetAnswers())
 		r.inquiries.Ask(resp.GetInquiries())
+		if resp.GetWantFull() {
+			r.newLeader.Send()
+		}
 		r.ring.Follow(resp.GetGossip())
 		r.clients.note(resp.GetConnections()...)
 	}

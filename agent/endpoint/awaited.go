@@ -2,7 +2,6 @@ package endpoint
 
 import (
 	"cmp"
-	"errors"
 	"log/slog"
 	"maps"
 	"os"
@@ -20,9 +19,10 @@ import (
 type awaited struct {
 	dir string // "" records nothing
 
-	changes batch[ids]
+	changes batch
 	mu      sync.Mutex
 	all     map[string]exports // by endpoint id
+	unsaved ids
 }
 
 // exports are those of one endpoint, by fsid.
@@ -38,7 +38,7 @@ const (
 )
 
 func openAwaited(dir string) (*awaited, error) {
-	a := &awaited{dir: dir, all: map[string]exports{}}
+	a := &awaited{dir: dir, all: map[string]exports{}, unsaved: ids{}}
 	if dir == "" {
 		return a, nil
 	}
@@ -48,7 +48,10 @@ func openAwaited(dir string) (*awaited, error) {
 		if err := load(file, &found); err != nil {
 			return nil, err
 		}
-		a.all[filepath.Base(filepath.Dir(file))] = found
+		for _, e := range found {
+			e.LockHolders = nil // they ended with the server
+			a.put(idOf(file), e)
+		}
 	}
 	return a, a.migrate()
 }
@@ -63,22 +66,26 @@ func load[T any](file string, to *T) error {
 	return err
 }
 
-// migrate takes over the files with formerSuffix. If the disk has no room, they stay for the next start.
+func idOf(file string) string { return filepath.Base(filepath.Dir(file)) }
+
+// migrate takes over the files with formerSuffix, unless their endpoint has a newer record. If the disk has no room, they
+// stay for the next start.
 func (a *awaited) migrate() error {
 	files, _ := filepath.Glob(filepath.Join(a.dir, "*", "*"+formerSuffix)) // the pattern is valid
+	newer := maps.Clone(a.all)
 	for _, file := range files {
 		var e export.Export
 		if err := load(file, &e); err != nil {
 			return err
 		}
-		if e.FSID != "" {
-			a.put(filepath.Base(filepath.Dir(file)), e)
+		if id := idOf(file); e.FSID != "" && newer[id] == nil {
+			a.put(id, e)
+			a.unsaved[id] = true
 		}
 	}
-	saved := ids{}
+	a.saveAll()
 	for _, file := range files {
-		id := filepath.Base(filepath.Dir(file))
-		if saved[id] = saved[id] || a.save(id) == nil; saved[id] {
+		if !a.unsaved[idOf(file)] {
 			_ = os.Remove(file) // the next start tries again
 		}
 	}
@@ -101,19 +108,20 @@ func (a *awaited) save(id string) error {
 	return cmp.Or(os.MkdirAll(a.dirOf(id), 0o700), durable.SaveJSON(filepath.Join(a.dirOf(id), awaitedFile), a.all[id]))
 }
 
-// change saves the endpoints that edit has changed. A full disk keeps no export from beginning or ending.
-func (a *awaited) change(edit func(changed ids)) {
-	save := func(changed ids) (err error) {
-		for id := range changed {
-			err = errors.Join(err, a.save(id))
-		}
-		if err != nil {
+// saveAll saves the unsaved endpoints. A full disk keeps no export from beginning or ending, and the next call tries again.
+// The caller holds a.mu.
+func (a *awaited) saveAll() {
+	for id := range a.unsaved {
+		if err := a.save(id); err != nil {
 			slog.Warn("after a boot, clients of a service address may not wait for a share", "err", err)
+			continue
 		}
-		return nil
+		delete(a.unsaved, id)
 	}
-	_ = a.changes.change(&a.mu, func() ids { return ids{} }, func(changed *ids) error { edit(*changed); return nil }, save)
 }
+
+// change calls edit under a.mu, and saves the endpoints that it has added to a.unsaved.
+func (a *awaited) change(edit func()) { a.changes.run(&a.mu, edit, a.saveAll) }
 
 // dirOf returns the directory of an endpoint, or "" if nothing is recorded.
 func (a *awaited) dirOf(id string) string {
@@ -128,29 +136,29 @@ func (a *awaited) add(id string, e export.Export) {
 	if a.dir == "" || !isID(e.FSID) {
 		return
 	}
-	a.change(func(changed ids) {
+	a.change(func() {
 		if old, ok := a.all[id][e.FSID]; !ok || old.Mountpoint != e.Mountpoint || old.Source != e.Source {
 			a.put(id, e)
-			changed[id] = true
+			a.unsaved[id] = true
 		}
 	})
 }
 
 // drop forgets the exports for which gone returns true, and the clients of endpoints that have no export left.
 func (a *awaited) drop(gone func(id string, e export.Export) bool) {
-	a.change(func(changed ids) {
+	a.change(func() {
 		for id, all := range a.all {
 			for fsid, e := range all {
 				if gone(id, e) {
 					delete(all, fsid)
-					changed[id] = true
+					a.unsaved[id] = true
 				}
 			}
 		}
 	})
 }
 
-// noteLockHolders adds the clients to the exports of an endpoint, without saving them. A group has them at its root, which is outermost.
+// noteLockHolders adds the clients to the exports of an endpoint, for the life of this process. A group has them at its root, which is outermost.
 func (a *awaited) noteLockHolders(id string, names [][]byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

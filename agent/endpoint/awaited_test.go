@@ -62,13 +62,32 @@ func TestAwaitedExportsOfEarlierReleasesAreTakenOver(t *testing.T) {
 	}
 }
 
-func TestClientsWaitAlthoughNothingCanBeRecorded(t *testing.T) {
-	dir, id := t.TempDir(), uuid.NewString()
-	a := boot(t, dir)
-	if err := os.WriteFile(filepath.Join(dir, id), nil, 0o600); err != nil { // in the place of its directory
+func TestARecordThatFailedIsSavedWithTheNextExport(t *testing.T) {
+	dir, id, root := t.TempDir(), uuid.NewString(), export.Export{Mountpoint: "/srv", FSID: uuid.NewString()}
+	a, obstacle := boot(t, dir), filepath.Join(dir, id)
+	if err := os.WriteFile(obstacle, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if a.add(id, export.Export{Mountpoint: "/srv", FSID: uuid.NewString()}); len(a.fsids(id)) != 1 {
+	if a.add(id, root); len(a.fsids(id)) != 1 {
 		t.Errorf("awaited are %v", a.fsids(id))
+	}
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	a.add(id, root)
+	if got := boot(t, dir).fsids(id); len(got) != 1 {
+		t.Errorf("after a boot, awaited are %v", got)
+	}
+}
+
+func TestLockHoldersEndWithTheProcess(t *testing.T) {
+	dir, id := t.TempDir(), uuid.NewString()
+	a := boot(t, dir)
+	a.add(id, export.Export{Mountpoint: "/srv", FSID: uuid.NewString()})
+	a.noteLockHolders(id, [][]byte{[]byte("client")})
+	a.add(id, export.Export{Mountpoint: "/srv/ann", FSID: uuid.NewString()})
+	all := boot(t, dir).list()
+	if len(all) != 2 || slices.ContainsFunc(all, func(e export.Export) bool { return e.LockHolders != nil }) {
+		t.Errorf("after a boot, awaited are %v", all)
 	}
 }

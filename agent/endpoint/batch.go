@@ -1,55 +1,34 @@
 package endpoint
 
-import (
-	"cmp"
-	"sync"
-)
+import "sync"
 
-// batch lets concurrent changes of a record share one save, so that a tree's members do not write it once each. The
+// batch lets concurrent edits of a record share one save, so that a tree's members do not write it once each. The
 // zero value is ready for use.
-type batch[T any] struct {
+type batch struct {
 	mu      sync.Mutex
-	waiting []*change[T]
+	waiting []func()
 }
 
-type change[T any] struct {
-	edit func(*T) error
-	err  error
-}
-
-// change returns when edit has been saved or has failed. Whichever caller gets lock first applies all waiting edits to
-// the result of copyOf, and saves that. An edit that fails must leave the record as it was.
-func (b *batch[T]) change(lock sync.Locker, copyOf func() T, edit func(*T) error, save func(T) error) error {
-	own := &change[T]{edit: edit}
+// run returns when edit and a save have been called. Whichever caller gets lock first calls all waiting edits, and then
+// its own save, although its edit may have gone with an earlier batch.
+func (b *batch) run(lock sync.Locker, edit, save func()) {
 	b.mu.Lock()
-	b.waiting = append(b.waiting, own)
+	b.waiting = append(b.waiting, edit)
 	b.mu.Unlock()
 	lock.Lock()
 	defer lock.Unlock()
-	if all := b.take(); len(all) > 0 {
-		applyAll(all, copyOf(), save)
+	edits := b.take()
+	for _, edit := range edits {
+		edit()
 	}
-	return own.err
+	if len(edits) > 0 {
+		save()
+	}
 }
 
-func (b *batch[T]) take() (all []*change[T]) {
+func (b *batch) take() (edits []func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	all, b.waiting = b.waiting, nil
-	return all
-}
-
-func applyAll[T any](all []*change[T], record T, save func(T) error) {
-	changed := false
-	for _, c := range all {
-		c.err = c.edit(&record)
-		changed = changed || c.err == nil
-	}
-	if !changed {
-		return
-	}
-	unsaved := save(record)
-	for _, c := range all {
-		c.err = cmp.Or(c.err, unsaved)
-	}
+	edits, b.waiting = b.waiting, nil
+	return edits
 }

@@ -3,6 +3,7 @@ package endpoint
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -13,12 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/agent/export"
+	"tarn/agent/netns"
 )
 
 const treeSize = 100
 
 // together calls do for each member of a tree while a save seems to run, and waits for all calls.
-func together[T any](b *batch[T], lock sync.Locker, do func(member int)) {
+func together(b *batch, lock sync.Locker, do func(member int)) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	lock.Lock()
@@ -26,7 +28,11 @@ func together[T any](b *batch[T], lock sync.Locker, do func(member int)) {
 	for i := range treeSize {
 		calls.Go(func() { do(i) })
 	}
-	for waiting := 0; waiting < treeSize; runtime.Gosched() {
+	b.awaitEdits(treeSize)
+}
+
+func (b *batch) awaitEdits(n int) {
+	for waiting := 0; waiting < n; runtime.Gosched() {
 		b.mu.Lock()
 		waiting = len(b.waiting)
 		b.mu.Unlock()
@@ -81,33 +87,69 @@ func TestTheMembersOfATreeShareTheSavesOfAPause(t *testing.T) {
 }
 
 func TestAFailedEditFailsAlone(t *testing.T) {
-	var b batch[int]
-	var lock sync.Mutex
-	refused, saved := errors.New("refused"), 0
-	together(&b, &lock, func(i int) {
-		edit := func(sum *int) error {
+	e, refused := &endpoint{dir: t.TempDir()}, errors.New("refused")
+	together(&e.changes, &e.mu, func(i int) {
+		err := e.change(t.Context(), func(s *state) error {
 			if i == 0 {
 				return refused
 			}
-			*sum++
+			s.Members[fmt.Sprint(i)] = member{}
 			return nil
-		}
-		if err := b.change(&lock, func() int { return saved }, edit, func(sum int) error { saved = sum; return nil }); (err != nil) != (i == 0) {
+		})
+		if (err != nil) != (i == 0) {
 			t.Errorf("edit %d: %v", i, err)
 		}
 	})
-	if saved != treeSize-1 {
+	if saved := len(e.state().Members); saved != treeSize-1 {
 		t.Errorf("%d edits were saved", saved)
 	}
 }
 
-func TestAFailedSaveFailsAllItsEdits(t *testing.T) {
-	var b batch[int]
-	var lock sync.Mutex
-	together(&b, &lock, func(i int) {
-		err := b.change(&lock, func() int { return 0 }, func(*int) error { return nil }, func(int) error { return unix.ENOSPC })
-		if !errors.Is(err, unix.ENOSPC) {
-			t.Errorf("edit %d: %v", i, err)
+func TestAFailedSaveUndoesAllItsEdits(t *testing.T) {
+	e := &endpoint{dir: filepath.Join(os.DevNull, "endpoint")}
+	together(&e.changes, &e.mu, func(i int) {
+		if e.change(t.Context(), func(s *state) error { s.Members[fmt.Sprint(i)] = member{}; return nil }) == nil {
+			t.Errorf("edit %d has not failed", i)
 		}
 	})
+	if left := e.state().Members; len(left) > 0 {
+		t.Errorf("the members are %v", left)
+	}
+}
+
+// Its server would keep the former address.
+func TestAnEndpointEndsWithItsLastMemberAlthoughAnotherJoins(t *testing.T) {
+	e := &endpoint{dir: t.TempDir()}
+	at := func(address string) netns.Attachment {
+		return netns.Attachment{Namespace: namespaceIn(e.dir), Address: netip.MustParsePrefix(address), InHost: true}
+	}
+	e.known.Store(&state{Attachment: at("127.0.0.10/8"), Members: map[string]member{"/srv/ann": {Inner: true}}})
+	var left, joined error
+	var calls sync.WaitGroup
+	e.mu.Lock()
+	calls.Go(func() { left = e.forget(t.Context(), "/srv/ann") })
+	e.changes.awaitEdits(1)
+	calls.Go(func() { _, joined = e.join(t.Context(), at("127.0.0.20/8"), 0, "/srv", member{}) })
+	e.changes.awaitEdits(2)
+	e.mu.Unlock()
+	if calls.Wait(); left != nil || !errors.Is(joined, errClosed) || !e.closed.Load() {
+		t.Errorf("leave: %v; join: %v; closed: %v", left, joined, e.closed.Load())
+	}
+}
+
+func TestNoEditIsLostBetweenBatches(t *testing.T) {
+	e := &endpoint{dir: t.TempDir()}
+	var calls sync.WaitGroup
+	for i := range 8 {
+		calls.Go(func() {
+			for j := range 25 {
+				name := fmt.Sprint(i, "/", j)
+				err := e.change(t.Context(), func(s *state) error { s.Members[name] = member{}; return nil })
+				if _, saved := e.state().Members[name]; err != nil || !saved {
+					t.Errorf("%s: saved %v, %v", name, saved, err)
+				}
+			}
+		})
+	}
+	calls.Wait()
 }

@@ -59,9 +59,10 @@ type endpoint struct {
 	suspect atomic.Bool  // the last check has failed
 	clients atomic.Value // Status.Clients
 
-	changes batch[state]
+	changes batch
 	mu      sync.Mutex
-	server  *running // nil: none was started
+	next    *revision // of the running batch
+	server  *running  // nil: none was started
 	renewed time.Time
 	// lockersNoted is set from noteLockHolders until the address is taken again.
 	lockersNoted bool
@@ -97,14 +98,37 @@ func (e *endpoint) save(s state) error {
 	return nil
 }
 
-// change edits the state and saves it. Without members it destroys the whole endpoint.
-func (e *endpoint) change(ctx context.Context, edit func(*state) error) error {
-	return e.changes.change(&e.mu, e.draft, edit, func(s state) error {
-		if len(s.Members) > 0 {
-			return e.save(s)
+// revision is the state that a batch has edited, and the result of saving it.
+type revision struct {
+	state
+	edited bool
+	err    error
+}
+
+// change edits the state and saves it. Without members it destroys the whole endpoint. An edit that fails must change nothing.
+func (e *endpoint) change(ctx context.Context, edit func(*state) error) (refused error) {
+	var own *revision
+	e.changes.run(&e.mu, func() {
+		if e.next == nil {
+			e.next = &revision{state: e.draft()}
 		}
-		return e.destroy(ctx)
+		own, refused = e.next, edit(&e.next.state)
+		own.edited = own.edited || refused == nil
+	}, func() {
+		e.next.err = e.commit(ctx, e.next)
+		e.next = nil
 	})
+	return cmp.Or(refused, own.err)
+}
+
+func (e *endpoint) commit(ctx context.Context, r *revision) error {
+	switch {
+	case !r.edited:
+		return nil
+	case len(r.Members) == 0:
+		return e.destroy(ctx)
+	}
+	return e.save(r.state)
 }
 
 // destroy removes the endpoint. The caller holds e.mu.
@@ -124,9 +148,12 @@ func (e *endpoint) destroy(ctx context.Context) error {
 // join records a member, starts the endpoint's server if needed, and returns that server.
 func (e *endpoint) join(ctx context.Context, a netns.Attachment, grace time.Duration, mountpoint string, m member) (*running, error) {
 	err := e.change(ctx, func(s *state) error {
+		if emptied := len(s.Members) == 0 && len(e.state().Members) > 0; emptied || e.closed.Load() {
+			return errClosed
+		}
 		// The server is named after its address, so a whole group has to leave the former one first.
 		readdressed := len(s.Members) > 0 && s.Address.Addr() != a.Address.Addr()
-		if e.closed.Load() || readdressed && (m.Inner || s.hasInner()) {
+		if readdressed && (m.Inner || s.hasInner()) {
 			return errClosed
 		}
 		if s.Attachment != a {

@@ -47,7 +47,7 @@ type copyCheck struct {
 	vanished []string
 }
 
-// check asks both hosts at once, since each answers only with its next report.
+// check asks both hosts at once.
 func (c *copyCheck) check(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica) error {
 	var looking sync.WaitGroup
 	if !c.looked {

@@ -53,7 +53,7 @@ type tick struct {
 
 func (s *site) serveHistory(v *visit) {
 	h := history{ShareID: v.r.PathValue("id"), Command: v.Named("tarn history " + v.r.PathValue("id"))}
-	ctx, cancel := context.WithTimeout(v.ctx, nodePatience) // a host learns of the question with its next report
+	ctx, cancel := context.WithTimeout(v.ctx, nodePatience)
 	defer cancel()
 	share, err := ask(ctx, v.api.Shares.GetShare, v.byID())
 	var found *tarnv1.ShareHistory

@@ -20,7 +20,7 @@ type denials struct {
 	closed string
 }
 
-// allowance is a rule, with the time at which it was made or denied.
+// allowance is a rule, with the time at which it was made, changed or denied.
 type allowance struct {
 	*tarnv1.AccessRule
 	at time.Time
@@ -60,17 +60,19 @@ func (o *oracle) checkDenials() {
 	}
 }
 
-// checkLevels demands that a client whose limitation to reading is done can write nowhere.
+// checkLevels demands that a client who is limited to reading cannot write, once that is done or its host has had time to learn it.
 func (o *oracle) checkLevels() {
 	for client, rule := range o.denials.allowed {
 		stored, _ := o.log.AccessRule(rule.GetId())
-		if stored.GetAccessLevel() != tarnv1.AccessLevel_ACCESS_LEVEL_RO || o.log.ExpandRule(stored).GetState() != tarnv1.AccessRuleState_ACCESS_RULE_STATE_ACTIVE {
+		if stored.GetAccessLevel() != tarnv1.AccessLevel_ACCESS_LEVEL_RO {
 			continue
 		}
+		isDone := o.log.ExpandRule(stored).GetState() == tarnv1.AccessRuleState_ACCESS_RULE_STATE_ACTIVE
 		for _, m := range o.mounts {
 			var clients []export.Client
 			_ = json.Unmarshal([]byte(m.machine.host.clientsOf(m.path)), &clients) // without a table it has no clients
-			if slices.Contains(clients, export.Client{Prefix: netip.MustParsePrefix(client)}) {
+			writes := slices.Contains(clients, export.Client{Prefix: netip.MustParsePrefix(client)})
+			if writes && (isDone || o.service.hasHeard(m.machine, rule.at)) {
 				o.w.broken(deniedStaysOut, "%s may only read, and writes %s on %s", client, o.nameOf(m.share), m.machine.name)
 			}
 		}

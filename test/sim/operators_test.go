@@ -125,7 +125,10 @@ func (w *world) deny(args []string) error {
 
 func (w *world) limitToReading(args []string) error {
 	req := &tarnv1.UpdateAccessRuleRequest{Id: w.oracle.denials.allowed[args[0]].GetId(), AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RO}
-	_, err := ask(w, w.api.AccessRules.UpdateAccessRule, req)
+	rule, err := ask(w, w.api.AccessRules.UpdateAccessRule, req)
+	if err == nil {
+		w.oracle.denials.allowed[args[0]] = allowance{rule, time.Now()}
+	}
 	return err
 }
 

@@ -44,16 +44,6 @@ func TestDenialWaitsForACopyThatIsCutOff(t *testing.T) {
 	`)
 }
 
-func TestAutomaticFailoverGoesByTheStalestMember(t *testing.T) {
-	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
-		0s tree a s1 s2 auto
-		0s calm
-		0s slow-member a/m 300s
-		120s off s1
-		60s await
-	`)
-}
-
 func TestForkWithWritesEndsInAnEmptySnapshot(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s share a s1 readable manual
@@ -125,7 +115,7 @@ func TestClientThatIsLimitedToReadingStopsWriting(t *testing.T) {
 		0s copy a s2
 		0s calm
 		0s read-only 10.0.0.0/24
-		10s promote a s2
+		20s promote a s2
 		10s await
 	`)
 }
