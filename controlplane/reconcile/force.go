@@ -39,7 +39,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 	case r.ownerLost(s):
 		r.takeOver(s, target)
 		return true
-	case expired, r.targetStalled(target, p), s.rolledBack(target):
+	case expired, r.targetStalled(target, p), s.rolledBack(target), r.hasFault(s, MemberDestroyed):
 		// The owner still reports: it stops and sends its remaining data, however much that is.
 		r.begin(s)
 		return true

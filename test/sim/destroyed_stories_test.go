@@ -76,7 +76,7 @@ func TestForcedPromotionDoesNotWaitForADestroyedMember(t *testing.T) {
 			0s no-instant a
 			0s share b s1 readable manual
 			0s zfs-destroy a/m/n
-			5s force a s2
+			8s force a s2
 			25s expect-server a s2`},
 		"no proof can come": {twoServers, `
 			0s zfs-destroy a/m/n

@@ -44,6 +44,17 @@ func TestDenialWaitsForACopyThatIsCutOff(t *testing.T) {
 	`)
 }
 
+func TestAutomaticFailoverGoesByTheStalestMember(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s1 s2 auto
+		0s calm
+		0s no-instant a
+		0s slow-member a/m 300s
+		120s off s1
+		60s await
+	`)
+}
+
 func TestForkWithWritesEndsInAnEmptySnapshot(t *testing.T) {
 	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
 		0s share a s1 readable manual
