@@ -153,13 +153,13 @@ func (w *world) checkSpoiledAreFound() {
 		return
 	}
 	for _, group := range o.shares() {
-		differs := slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
-			return slices.ContainsFunc(o.log.ReplicasOfShare(s.GetId()), func(r *tarnv1.Replica) bool { return o.isSpoiled(r) != o.isSpoiled(o.ownerOf(s)) })
-		})
 		if len(o.log.ReplicasOfShare(group.GetId())) == 1 || o.hadMaintenance { // a drain may remove a copy meanwhile
 			continue
 		}
-		if code, output := w.tarn("replica", "verify", group.GetName()); w.verdict == nil && (differs && code != 1 || !differs && code != 0 && !o.spoilage.raised) {
+		differs := o.hasUnequalCopy(group)
+		code, output := w.tarn("replica", "verify", group.GetName())
+		mayDiffer := differs || o.hasUnequalCopy(group) || o.spoilage.raised // the receive that is to spoil it may come meanwhile
+		if isWrong := differs && code != 1 || !mayDiffer && code != 0; isWrong && w.verdict == nil {
 			w.broken(copiesAreEqual, "a copy of %s differs: %t; its comparison ends with %d: %s", group.GetName(), differs, code, output)
 		}
 	}
@@ -278,4 +278,10 @@ func TestVerifyEndsWithZeroOnlyForAPresentResult(t *testing.T) {
 		1m expect-verify 5 down a/s2 --last
 		0s boot s2
 	`)
+}
+
+func (o *oracle) hasUnequalCopy(group *tarnv1.Share) bool {
+	return slices.ContainsFunc(o.membersOf(group), func(s *tarnv1.Share) bool {
+		return slices.ContainsFunc(o.log.ReplicasOfShare(s.GetId()), func(r *tarnv1.Replica) bool { return o.isSpoiled(r) != o.isSpoiled(o.ownerOf(s)) })
+	})
 }
