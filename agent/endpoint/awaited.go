@@ -158,7 +158,8 @@ func (a *awaited) drop(gone func(id string, e export.Export) bool) {
 	})
 }
 
-// noteLockHolders adds the clients to the exports of an endpoint, for the life of this process. A group has them at its root, which is outermost.
+// noteLockHolders adds the clients to the exports of an endpoint, for the life of this process. A group has them at its
+// root, which is outermost.
 func (a *awaited) noteLockHolders(id string, names [][]byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
