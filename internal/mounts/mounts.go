@@ -36,7 +36,9 @@ func (m Mount) IsOfEndpoint() bool { return strings.HasPrefix(m.Dir, EndpointRoo
 type Table []Mount
 
 // Is reports whether two tables come from the same reading.
-func (t Table) Is(other Table) bool { return len(t) == len(other) && (len(t) == 0 || &t[0] == &other[0]) }
+func (t Table) Is(other Table) bool {
+	return len(t) == len(other) && (len(t) == 0 || &t[0] == &other[0])
+}
 
 // Read asks the kernel for all mounts.
 func Read() (Table, error) {
