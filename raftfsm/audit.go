@@ -29,7 +29,7 @@ func auditLess(a, b *tarnv1.AuditRecord) bool { return a.GetSeq() < b.GetSeq() }
 
 // withAuditRecord returns s, the state after a command, with the command's audit record appended. Both
 // result from the same log entry, so neither exists without the other.
-func (s *state) withAuditRecord(before *state, index uint64, cmd *raftv1.Command, refusal *Error) *state {
+func (s *state) withAuditRecord(own *token, before *state, index uint64, cmd *raftv1.Command, refusal *Error) *state {
 	note := cmd.GetAudit()
 	if note == nil {
 		return s
@@ -57,14 +57,14 @@ func (s *state) withAuditRecord(before *state, index uint64, cmd *raftv1.Command
 		rec.Message = cmp.Or(refusal.Field, "request") + ": " + refusal.Message
 		rec.Hash = refusalHash(rec)
 	}
-	tx := begin(s)
-	t := mutable(tx.own, &tx.s.audit)
+	next := *s
+	t := mutable(own, &next.audit)
 	t.put(rec)
 	if t.len() > maxAudit {
 		oldest, _ := first(t.all())
-		tx.evictAudit(oldest)
+		next.evictAudit(own, oldest)
 	}
-	return tx.s
+	return &next
 }
 
 func (s *state) lastAudit() (*tarnv1.AuditRecord, bool) { return s.audit.last() }

@@ -173,7 +173,7 @@ func refusedAt(version uint32, refusal *Error) *state {
 	s := newState()
 	s.minVersion = version
 	cmd := &raftv1.Command{Actor: "alice", Audit: &raftv1.AuditNote{}, Key: &raftv1.RequestKey{Key: "k"}}
-	return s.withAuditRecord(s, 1, cmd, refusal).withOutcome(1, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
+	return s.withAuditRecord(&token{}, s, 1, cmd, refusal).withOutcome(1, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
 }
 
 func headHash(s *state) string { return string((&View{s}).AuditHead().GetHash()) }

@@ -39,32 +39,33 @@ func keptLonger(r *tarnv1.AuditRecord) bool {
 }
 
 func keptAuditIndexes() []index[raftv1.KeptAudit] {
+	seq := func(k *raftv1.KeptAudit) uint64 { return k.GetRecord().GetSeq() }
 	return []index[raftv1.KeptAudit]{
-		{less: func(a, b *raftv1.KeptAudit) bool { return a.GetRecord().GetSeq() < b.GetRecord().GetSeq() }},
+		{less: func(a, b *raftv1.KeptAudit) bool { return seq(a) < seq(b) }, number: seq},
 		{less: func(a, b *raftv1.KeptAudit) bool {
 			if x, y := a.GetRecord().GetActor(), b.GetRecord().GetActor(); x != y {
 				return x < y
 			}
-			return a.GetRecord().GetSeq() < b.GetRecord().GetSeq()
+			return seq(a) < seq(b)
 		}},
 	}
 }
 
 // evictAudit removes the oldest recent record, and moves it to the second table if keptLonger selects
 // it.
-func (tx *txn) evictAudit(oldest *tarnv1.AuditRecord) {
-	mutable(tx.own, &tx.s.audit).remove(oldest)
-	if tx.s.minVersion < Version7 || !keptLonger(oldest) {
+func (s *state) evictAudit(own *token, oldest *tarnv1.AuditRecord) {
+	mutable(own, &s.audit).remove(oldest)
+	if s.minVersion < Version7 || !keptLonger(oldest) {
 		return
 	}
-	kept := mutable(tx.own, &tx.s.keptAudit)
-	kept.put(&raftv1.KeptAudit{Record: oldest, Link: linkAudit(tx.s.lastKept(oldest.GetActor()), oldest)})
+	kept := mutable(own, &s.keptAudit)
+	kept.put(&raftv1.KeptAudit{Record: oldest, Link: linkAudit(s.lastKept(oldest.GetActor()), oldest)})
 	if kept.len() <= maxKeptAudit {
 		return
 	}
 	least, _ := first(kept.all())
-	if own, _ := first(tx.s.keptOf(oldest.GetActor())); tx.s.lastKept(oldest.GetActor()).GetNumber()-own.GetLink().GetNumber() >= keptShare {
-		least = own
+	if actors, _ := first(s.keptOf(oldest.GetActor())); s.lastKept(oldest.GetActor()).GetNumber()-actors.GetLink().GetNumber() >= keptShare {
+		least = actors
 	}
 	kept.remove(least)
 }

@@ -49,14 +49,14 @@ func TestNoiseDoesNotPushOutWhatMatters(t *testing.T) {
 
 // aged lets go of n records of an actor's.
 func aged(s *state, actor, action string, n int) *state {
-	tx := begin(s)
+	next, own := *s, &token{}
 	for range n {
-		r := &tarnv1.AuditRecord{Seq: tx.s.index + 1, Actor: actor, Action: action, Result: auditDone}
+		next.index++
+		r := &tarnv1.AuditRecord{Seq: next.index, Actor: actor, Action: action, Result: auditDone}
 		r.Hash = AuditHash(r)
-		tx.s.index++
-		tx.evictAudit(r)
+		next.evictAudit(own, r)
 	}
-	return tx.s
+	return &next
 }
 
 func TestWhatIsKeptForLonger(t *testing.T) {

@@ -77,6 +77,6 @@ func (tx *txn) stateDiscardedLosses(c *raftv1.StateDiscardedLosses) *Error {
 	}
 	stated := proto.CloneOf(m)
 	stated.Discarded.UnstatedLosses = nil
-	mutable(tx.own, &tx.s.messages).put(stated)
+	tx.putMessage(stated)
 	return nil
 }

@@ -101,7 +101,7 @@ func (f *FSM) Apply(entry *raft.Log) any { return f.ApplyBatch([]*raft.Log{entry
 // ApplyBatch applies committed entries in order and publishes one new state. The result for an entry
 // that is not a command is nil.
 func (f *FSM) ApplyBatch(entries []*raft.Log) []any {
-	run := batch{fsm: f, cur: f.published.Load()}
+	run := batch{fsm: f, cur: f.published.Load(), own: &token{}}
 	out := make([]any, len(entries))
 	for i, entry := range entries {
 		if entry.Type == raft.LogCommand {
@@ -114,8 +114,11 @@ func (f *FSM) ApplyBatch(entries []*raft.Log) []any {
 
 // batch is a run of entries that become visible together.
 type batch struct {
-	fsm   *FSM
-	cur   *state
+	fsm *FSM
+	cur *state
+	// own modifies the audit records and the watches. They change only when a command's outcome is settled, so no
+	// refusal has to undo that, and the entries of a batch share their copies of the trees.
+	own   *token
 	dirty bool
 	wake  []chan struct{}
 }
@@ -172,12 +175,12 @@ func (b *batch) run(entry *raft.Log, cmd *raftv1.Command) *Result {
 	tx := begin(before)
 	record, refusal := tx.apply(cmd)
 	if refusal != nil {
-		b.cur = before.withAuditRecord(before, entry.Index, cmd, refusal).withOutcome(entry.Index, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
+		b.cur = before.withAuditRecord(b.own, before, entry.Index, cmd, refusal).withOutcome(entry.Index, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
 		return &Result{Index: entry.Index, Err: refusal}
 	}
-	tx.settleWatches()
+	tx.settleWatches(b.own)
 	before.recent.add(tx.changes)
-	b.cur = tx.s.withAuditRecord(before, entry.Index, cmd, nil).withOutcome(entry.Index, cmd, record, nil, keptOutcomes()).withOutcomeHashed(0, tx.dropped)
+	b.cur = tx.s.withAuditRecord(b.own, before, entry.Index, cmd, nil).withOutcome(entry.Index, cmd, record, nil, keptOutcomes()).withOutcomeHashed(0, tx.dropped)
 	b.wake = append(b.wake, tx.wake...)
 	return &Result{Index: entry.Index, Record: record, Dropped: tx.dropped}
 }

@@ -25,10 +25,7 @@ func (s *state) Share(id string) (*tarnv1.Share, bool) {
 	if id == "" { // as for the group of a share that has none
 		return nil, false
 	}
-	key := s.shares.borrowKey(0)
-	defer s.shares.returnKey(0, key)
-	key.Id = id
-	return s.shares.get(key)
+	return s.shares.byID(id, func(key *tarnv1.Share, id string) { key.Id = id })
 }
 
 // SharesOfProject yields the project's shares.
@@ -53,10 +50,7 @@ func (s *state) SharesFromSnapshot(snapshotID string) iter.Seq[*tarnv1.Share] {
 
 // Replica returns the replica with the id.
 func (s *state) Replica(id string) (*tarnv1.Replica, bool) {
-	key := s.replicas.borrowKey(0)
-	defer s.replicas.returnKey(0, key)
-	key.Id = id
-	return s.replicas.get(key)
+	return s.replicas.byID(id, func(key *tarnv1.Replica, id string) { key.Id = id })
 }
 
 func (s *state) replicasOf(shareID string) iter.Seq[*tarnv1.Replica] {
@@ -90,7 +84,7 @@ func (s *state) countReplicas(shareID string) int {
 
 // Snapshot returns the snapshot with the id.
 func (s *state) Snapshot(id string) (*tarnv1.Snapshot, bool) {
-	return s.snapshots.get(&tarnv1.Snapshot{Id: id})
+	return s.snapshots.byID(id, func(key *tarnv1.Snapshot, id string) { key.Id = id })
 }
 
 // SnapshotsOfShare yields the share's snapshots.
@@ -152,10 +146,7 @@ func (s *state) MessagesOfProject(project string) iter.Seq[*tarnv1.UserMessage] 
 
 // Host returns the host with the id.
 func (s *state) Host(id string) (*tarnv1.Host, bool) {
-	key := s.hosts.borrowKey(0)
-	defer s.hosts.returnKey(0, key)
-	key.Id = id
-	return s.hosts.get(key)
+	return s.hosts.byID(id, func(key *tarnv1.Host, id string) { key.Id = id })
 }
 
 // HostByName returns the host with the name.

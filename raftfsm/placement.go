@@ -94,13 +94,17 @@ func (tx *txn) noteDisplacement(s *tarnv1.Share) {
 	displaced := f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED || f.GetConsent() != nil || host.GetEvacuated()
 	chosen := !returns && !displaced && host.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		next := proto.CloneOf(r)
-		if chosen || returns && r.GetDisplacedInEpoch() >= target.GetDisplacedInEpoch() {
-			next.DisplacedInEpoch = 0
+		epoch := r.GetDisplacedInEpoch()
+		if chosen || returns && epoch >= target.GetDisplacedInEpoch() {
+			epoch = 0
 		} else if displaced && !returns && r.GetId() == former.GetId() {
-			next.DisplacedInEpoch = f.GetEpoch()
+			epoch = f.GetEpoch()
 		}
-		tx.saveReplica(r, next)
+		if epoch != r.GetDisplacedInEpoch() {
+			next := proto.CloneOf(r)
+			next.DisplacedInEpoch = epoch
+			tx.saveReplica(r, next)
+		}
 	}
 }
 

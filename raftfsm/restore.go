@@ -134,7 +134,7 @@ func (l *loader) finish() (*state, error) {
 	for h := range l.tx.s.hosts.all() {
 		l.tx.touchHost(h.GetId(), "")
 	}
-	l.tx.settleWatches()
+	l.tx.settleWatches(l.tx.own)
 	return l.tx.s, nil
 }
 
@@ -153,6 +153,8 @@ func (l *loader) record(b []byte) error {
 }
 
 func (l *loader) outcome(kept *raftv1.KeptOutcome) { l.tx.putOutcome(kept) }
+
+func (l *loader) message(m *tarnv1.UserMessage) { l.tx.putMessage(m) }
 
 func (l *loader) removal(order *tarnv1.PurgeOrder) { l.tx.putRemoval(order) }
 

@@ -52,14 +52,8 @@ func (tx *txn) checkRulesMetadata(shareID string, asked *tarnv1.AccessRule) *Err
 
 // boundMessages makes room for one more message of a project.
 func (tx *txn) boundMessages(project string) {
-	if tx.s.minVersion < Version7 {
-		return
-	}
-	n := 0
-	for range tx.s.MessagesOfProject(project) {
-		n++
-	}
-	if oldest, ok := first(tx.s.MessagesOfProject(project)); ok && n >= maxMessages {
+	if tx.s.minVersion >= Version7 && tx.s.messagesIn(project) >= maxMessages {
+		oldest, _ := first(tx.s.MessagesOfProject(project))
 		tx.dropMessage(oldest)
 	}
 }

@@ -48,6 +48,7 @@ type state struct {
 	outcomeBytes int
 	usage        *table[usageRow]
 	pools        *table[poolRow]
+	messageUse   *table[messageCount]
 	states       [stateCount]int
 	watch        *table[hostWatch]
 	recent       *recentChanges // of this node, shared by its states
@@ -67,6 +68,7 @@ func newState() *state {
 	}
 	s.usage = newTable(own, index[usageRow]{less: usageLess})
 	s.pools = newTable(own, index[poolRow]{less: poolLess})
+	s.messageUse = newTable(own, by(func(c *messageCount) string { return c.project }))
 	s.watch = newTable(own, by(func(w *hostWatch) string { return w.host }))
 	return s
 }

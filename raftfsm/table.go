@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"encoding/binary"
+	"hash/maphash"
 	"iter"
 	"sync/atomic"
 
@@ -28,6 +29,8 @@ type index[T any] struct {
 	member func(*T) bool
 	// lead returns the first part of the key, if that is a string. It may be nil.
 	lead func(*T) string
+	// number is lead for a key that begins with a number.
+	number func(*T) uint64
 }
 
 // row is a record in a tree. prefix has the first bytes of its key, which decide most comparisons. Reading the key
@@ -38,6 +41,9 @@ type row[T any] struct {
 }
 
 func (ix index[T]) row(rec *T) row[T] {
+	if ix.number != nil {
+		return row[T]{[2]uint64{ix.number(rec)}, rec}
+	}
 	var key [16]byte
 	if ix.lead != nil {
 		copy(key[:], ix.lead(rec))
@@ -69,6 +75,8 @@ type table[T any] struct {
 	trees   []*btree.BTreeG[row[T]]
 	// spare has, for each index, a key that no reader is using; see borrowKey.
 	spare []atomic.Pointer[T]
+	// found has records that byID has returned. The checks of one share ask for the same few again and again.
+	found [32]atomic.Pointer[T]
 }
 
 func newTable[T any](owner *token, indexes ...index[T]) *table[T] {
@@ -96,6 +104,7 @@ func mutable[T any](owner *token, slot **table[T]) *table[T] {
 
 // put inserts or replaces a record by primary key, and returns the previous one.
 func (t *table[T]) put(rec *T) (old *T, existed bool) {
+	t.forget(rec)
 	former, existed := t.trees[0].ReplaceOrInsert(t.indexes[0].row(rec))
 	for i := 1; i < len(t.trees); i++ {
 		t.reindex(i, former.record, rec)
@@ -119,6 +128,7 @@ func (ix index[T]) differ(a, b *T) bool { return ix.less(a, b) || ix.less(b, a) 
 
 // remove deletes a record by primary key, and returns it.
 func (t *table[T]) remove(key *T) (*T, bool) {
+	t.forget(key)
 	old, existed := t.trees[0].Delete(t.indexes[0].row(key))
 	if !existed {
 		return nil, false
@@ -133,6 +143,33 @@ func (t *table[T]) remove(key *T) (*T, bool) {
 func (t *table[T]) get(key *T) (*T, bool) {
 	found, ok := t.trees[0].Get(t.indexes[0].row(key))
 	return found.record, ok
+}
+
+// byID is get for a table whose primary key is one string. setID stores that in a record.
+func (t *table[T]) byID(id string, setID func(*T, string)) (*T, bool) {
+	slot := t.slotOf(id)
+	if rec := slot.Load(); rec != nil && t.indexes[0].lead(rec) == id {
+		return rec, true
+	}
+	key := t.borrowKey(0)
+	defer t.returnKey(0, key)
+	setID(key, id)
+	rec, ok := t.get(key)
+	slot.Store(rec)
+	return rec, ok
+}
+
+var slotSeed = maphash.MakeSeed()
+
+func (t *table[T]) slotOf(id string) *atomic.Pointer[T] {
+	return &t.found[maphash.String(slotSeed, id)%uint64(len(t.found))]
+}
+
+// forget keeps byID from returning a record that is being replaced or removed.
+func (t *table[T]) forget(rec *T) {
+	if id := t.indexes[0].lead; id != nil {
+		t.slotOf(id(rec)).Store(nil)
+	}
 }
 
 // last returns the record with the greatest primary key.

@@ -223,7 +223,7 @@ func (tx *txn) storeMessage(m *tarnv1.UserMessage) {
 		m.ExpiresAt = timestamppb.New(tx.now.AsTime().Add(messageLife))
 	}
 	tx.boundMessages(m.GetProjectId())
-	mutable(tx.own, &tx.s.messages).put(m)
+	tx.putMessage(m)
 	tx.note(KindMessage, m.GetId(), "", m.GetProjectId())
 }
 

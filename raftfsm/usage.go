@@ -149,3 +149,25 @@ func (s *state) used(project, user, shareType string) amounts {
 	}
 	return amounts{}
 }
+
+// messageCount is the number of a project's user messages. A project without any has no row.
+type messageCount struct {
+	project string
+	n       int
+}
+
+func (s *state) messagesIn(project string) int {
+	if row, ok := s.messageUse.get(&messageCount{project: project}); ok {
+		return row.n
+	}
+	return 0
+}
+
+func (tx *txn) countMessages(project string, more int) {
+	counts, row := mutable(tx.own, &tx.s.messageUse), &messageCount{project, tx.s.messagesIn(project) + more}
+	if row.n == 0 {
+		counts.remove(row)
+	} else {
+		counts.put(row)
+	}
+}

@@ -184,7 +184,7 @@ func (tx *txn) updateReplicaMetadata(c *raftv1.UpdateReplicaMetadata) (*tarnv1.R
 
 // saveReplica stores next unless nothing changed.
 func (tx *txn) saveReplica(old, next *tarnv1.Replica) *tarnv1.Replica {
-	if proto.Equal(old, next) {
+	if unchanged(old, next) {
 		return old
 	}
 	next.UpdatedAt = tx.now

@@ -3,8 +3,6 @@ package raftfsm
 import (
 	"cmp"
 
-	"google.golang.org/protobuf/proto"
-
 	"tarn/internal/cause"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -276,7 +274,7 @@ func (tx *txn) updateShare(c *raftv1.UpdateShare) (*tarnv1.Share, *Error) {
 
 // saveShare stores next unless nothing changed: a retry must not raise the revision.
 func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
-	if proto.Equal(old, next) {
+	if unchanged(old, next) {
 		return old
 	}
 	next.UpdatedAt = tx.now

@@ -2,6 +2,7 @@ package observe
 
 import (
 	"hash/maphash"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/btree"
@@ -9,7 +10,17 @@ import (
 
 // replicaTable holds the last report on each replica, in a copy-on-write B-tree that is cloned in
 // constant time.
-type replicaTable struct{ tree *btree.BTreeG[replicaRow] }
+type replicaTable struct {
+	tree *btree.BTreeG[replicaRow]
+	// found has results of get. The checks of one share ask for the same few reports again and again.
+	found *foundReports
+}
+
+type foundReports [32]atomic.Pointer[ReplicaSeen]
+
+func (f *foundReports) slotOf(row replicaRow) *atomic.Pointer[ReplicaSeen] {
+	return &f[row.hash%uint64(len(f))]
+}
 
 type replicaRow struct {
 	// hash orders the rows. Comparing ids would cost a cache miss for each row that a search passes.
@@ -25,20 +36,30 @@ func newRow(id string, seen *ReplicaSeen) replicaRow {
 }
 
 func newReplicaTable() replicaTable {
-	return replicaTable{btree.NewG(16, func(a, b replicaRow) bool { return a.hash < b.hash || a.hash == b.hash && a.id < b.id })}
+	less := func(a, b replicaRow) bool { return a.hash < b.hash || a.hash == b.hash && a.id < b.id }
+	return replicaTable{btree.NewG(16, less), &foundReports{}}
 }
+
+func (t replicaTable) clone() replicaTable { return replicaTable{t.tree.Clone(), &foundReports{}} }
 
 // get returns the last report on a replica, or nil. If its host has since said that the replica is unchanged, the
 // report counts as having arrived again then.
 func (t replicaTable) get(id string, hosts map[string]*HostSeen) *ReplicaSeen {
-	row, found := t.tree.Get(newRow(id, nil))
+	key := newRow(id, nil)
+	slot := t.found.slotOf(key)
+	if seen := slot.Load(); seen != nil && seen.Report.GetReplicaId() == id {
+		return seen
+	}
+	row, found := t.tree.Get(key)
 	if !found {
 		return nil
 	}
-	if h := hosts[row.seen.HostID]; h != nil && !row.seen.Stale && h.confirmed.After(row.seen.At) {
-		return row.seen.repeated(h.confirmed, h.confirmedAge)
+	seen := row.seen
+	if h := hosts[seen.HostID]; h != nil && !seen.Stale && h.confirmed.After(seen.At) {
+		seen = seen.repeated(h.confirmed, h.confirmedAge)
 	}
-	return row.seen
+	slot.Store(seen)
+	return seen
 }
 
 // repeated returns the result of newSeen for the same report at a later time.
@@ -57,11 +78,13 @@ func (s *State) seen(id string) *ReplicaSeen { return s.replicas.get(id, s.hosts
 // note replaces the report on a replica; nil forgets it. The caller has the lock.
 func (s *State) note(id string, seen *ReplicaSeen) {
 	var old replicaRow
+	row := newRow(id, seen)
+	s.replicas.found.slotOf(row).Store(nil)
 	if seen == nil {
-		old, _ = s.replicas.tree.Delete(newRow(id, nil))
+		old, _ = s.replicas.tree.Delete(row)
 		delete(s.news, id)
 	} else {
-		old, _ = s.replicas.tree.ReplaceOrInsert(newRow(id, seen))
+		old, _ = s.replicas.tree.ReplaceOrInsert(row)
 		s.news[id] = struct{}{}
 	}
 	s.unsampled[id] = struct{}{}

@@ -196,8 +196,11 @@ func (t *tally) observation(s *tarnv1.Share, r *tarnv1.Replica) *tarnv1.ReplicaO
 }
 
 // checkStandby adds a problem for a served share with automatic failover that could not fail over now.
-func (t *tally) checkStandby(s *tarnv1.Share, serving *tarnv1.Serving) {
+func (t *tally) checkStandby(s *tarnv1.Share, replicas []*tarnv1.Replica, serving *tarnv1.Serving) {
 	if !t.Leads || serving.GetState() != tarnv1.ServingState_SERVING_STATE_SERVED || extraspec.AutoFailover(s.GetExtraSpecs()) == 0 {
+		return
+	}
+	if t.lostZoneOf(replicas) != nil { // the zone's problem takes the place of this one
 		return
 	}
 	if why := reconcile.NewJudge(t.Policy, t.View, t.heard()).Unready(s); why != "" {

@@ -142,7 +142,7 @@ func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 		t.checkShare(s)
 		t.checkServing(s, serving)
 		t.checkCopies(s, replicas)
-		t.checkStandby(s, serving)
+		t.checkStandby(s, replicas, serving)
 		t.checkKey(s, replicas)
 		t.noteLoneShare(s, replicas)
 		for _, r := range replicas {
@@ -162,8 +162,13 @@ type finding struct {
 	code    tarnv1.ReplicaErrorCode
 }
 
+// isConsequence reports whether a problem is left out, since maintenance or a lost zone explains it.
+func (t *tally) isConsequence(f finding) bool {
+	return t.followsFromMaintenance(f) || t.followsFromZone(f)
+}
+
 func (t *tally) addProblem(f finding, format string, args ...any) {
-	if t.followsFromMaintenance(f) || t.followsFromZone(f) {
+	if t.isConsequence(f) {
 		return
 	}
 	if once := (groupProblem{t.group, f.kind}); t.group != "" {

@@ -272,8 +272,13 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 	}
 	if rpo := assignment.ReplicaRPO(s, r); lag > rpo && !filling {
 		t.out.MissedRpo++
-		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},
-			"%s lags %s: %s %s. Run `tarn replica show %s` to see why.", t.replicaText(s, r), display.ShortDuration(lag), promiser(r), display.ShortDuration(rpo), t.replicaRef(s, r))
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag))}
+		if t.isConsequence(f) { // a lost zone has thousands, whose texts would be thrown away
+			return
+		}
+		f.command = "tarn replica show " + r.GetId()
+		t.addProblem(f, "%s lags %s: %s %s. Run `tarn replica show %s` to see why.",
+			t.replicaText(s, r), display.ShortDuration(lag), promiser(r), display.ShortDuration(rpo), t.replicaRef(s, r))
 	}
 }
 
