@@ -115,10 +115,13 @@ func (r *replication) findLocalCopy(ctx context.Context, ask *tarnv1.ManageShare
 	p, _ := r.api.Shares.ManageSharePreview(ctx, ask) // errors are left to the plan
 	found := p.GetCopy()
 	onPool := strings.HasPrefix(found.GetDataset(), r.pool+"/") // false if there is none, or it is the pool's root
-	if onPool && found.GetTakenByShareId() == "" && (found.GetDataset() == usual || isPlainCopy(found, p.GetFinding())) {
-		r.req.Copy = found.GetDataset()
-	} else {
+	switch {
+	case !onPool || found.GetTakenByShareId() != "":
 		r.req.Into = usual
+	case found.GetDataset() == usual || isPlainCopy(found, p.GetFinding()):
+		r.req.Copy = found.GetDataset()
+	default:
+		r.req.Into, r.passedOver = usual, found.GetDataset()
 	}
 }
 

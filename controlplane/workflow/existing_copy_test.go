@@ -37,12 +37,12 @@ func TestLocalCopyIsSoughtOnItsPool(t *testing.T) {
 
 func TestLocalDatasetWithChangesIsACopyOnlyUnderTheUsualName(t *testing.T) {
 	for want, found := range map[string]*tarnv1.ManageFinding{
-		"usb/srv ": {Dataset: "usb/srv", ModifiedCount: 1},
-		" usb/srv": {Dataset: "usb/staging", Guids: []uint64{7}},
+		"usb/srv  ":            {Dataset: "usb/srv", ModifiedCount: 1},
+		" usb/srv usb/staging": {Dataset: "usb/staging", Guids: []uint64{7}},
 	} {
 		r := &replication{api: &client.Client{Shares: hostWith{found: found}}, req: &tarnv1.ReplicateDatasetRequest{Dataset: top}, pool: "usb"}
-		if r.findLocalCopy(t.Context(), &tarnv1.ManageSharePreviewRequest{}); r.req.GetCopy()+" "+r.req.GetInto() != want {
-			t.Errorf("with %v it asks for %v", found, r.req)
+		if r.findLocalCopy(t.Context(), &tarnv1.ManageSharePreviewRequest{}); r.req.GetCopy()+" "+r.req.GetInto()+" "+r.passedOver != want {
+			t.Errorf("with %v it asks for %v, and passes over %q", found, r.req, r.passedOver)
 		}
 	}
 }

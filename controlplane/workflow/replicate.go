@@ -32,6 +32,8 @@ type replication struct {
 	pool string
 	// continuesOffer means that an off-site host has the data already.
 	continuesOffer bool
+	// passedOver is ReplicatePlan.passed_over.
+	passedOver string
 	// inPlace means that the dataset keeps its name, and path is then its mountpoint.
 	inPlace bool
 	path    string

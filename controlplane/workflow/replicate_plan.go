@@ -94,6 +94,7 @@ func (r *replication) planWith(ctx context.Context, suffix string) (*tarnv1.Repl
 	if r.from == r.to && r.req.GetCopy()+r.req.GetInto() == "" {
 		r.findLocalCopy(ctx, ask)
 	}
+	plan.PassedOver = r.passedOver
 	r.findInto(ctx, ask)
 	plan.Preview, err = r.preview(ctx, ask)
 	if other := r.checkKey(plan.GetPreview().GetFinding()); other != nil && r.req.GetShareType()+suffix == "" {

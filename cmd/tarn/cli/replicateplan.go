@@ -26,6 +26,10 @@ func (c *replicateCmd) printWholePlan(ctx context.Context, a *app, req *tarnv1.R
 	}
 	printPoolKeyPlan(a.stderr, req, plan)
 	c.printHistoryPlan(a.stderr, req, plan)
+	if other := plan.GetPassedOver(); other != "" {
+		fmt.Fprintf(a.stderr, "  %s has a snapshot in common, but stays as it is, since it may be in use; `--copy %s` continues it instead\n",
+			command.Printable(other), shellWord(other))
+	}
 	printSpacePlan(a.stderr, plan)
 	if _, err := a.shareType(ctx, plan.GetShareType()); connect.CodeOf(err) == connect.CodeNotFound {
 		fmt.Fprintf(a.stderr, "  the share type %s is created\n", plan.GetShareType())

@@ -1927,7 +1927,10 @@ type ReplicatePlan struct {
 	// Set if the source's pool has no room for the first snapshots, or reservations leave it nearly full.
 	TightSource *TightPool `protobuf:"bytes,740,opt,name=tight_source,json=tightSource,proto3" json:"tight_source,omitempty"`
 	// Set if the data of a new copy may not fit, or reservations leave its pool nearly full.
-	TightCopy     *TightPool `protobuf:"bytes,741,opt,name=tight_copy,json=tightCopy,proto3" json:"tight_copy,omitempty"`
+	TightCopy *TightPool `protobuf:"bytes,741,opt,name=tight_copy,json=tightCopy,proto3" json:"tight_copy,omitempty"`
+	// A dataset on the second pool that has a snapshot in common, but is not taken for the copy: it has changes of its own,
+	// or cannot be adopted as it is.
+	PassedOver    string `protobuf:"bytes,742,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2044,6 +2047,13 @@ func (x *ReplicatePlan) GetTightCopy() *TightPool {
 		return x.TightCopy
 	}
 	return nil
+}
+
+func (x *ReplicatePlan) GetPassedOver() string {
+	if x != nil {
+		return x.PassedOver
+	}
+	return ""
 }
 
 type UnmanageShareRequest struct {
@@ -8503,7 +8513,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
 	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
 	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12*\n" +
-	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\x87\x04\n" +
+	"\x10awaited_datasets\x18\xd8\x04 \x03(\tR\x0fawaitedDatasets\"\xa9\x04\n" +
 	"\rReplicatePlan\x12\x1d\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
@@ -8519,7 +8529,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0ecopy_nfs4_root\x18\xd9\x04 \x01(\v2\x16.tarn.v1.ForeignExportR\fcopyNfs4Root\x126\n" +
 	"\ftight_source\x18\xe4\x05 \x01(\v2\x12.tarn.v1.TightPoolR\vtightSource\x122\n" +
 	"\n" +
-	"tight_copy\x18\xe5\x05 \x01(\v2\x12.tarn.v1.TightPoolR\ttightCopy\"B\n" +
+	"tight_copy\x18\xe5\x05 \x01(\v2\x12.tarn.v1.TightPoolR\ttightCopy\x12 \n" +
+	"\vpassed_over\x18\xe6\x05 \x01(\tR\n" +
+	"passedOver\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xcc\x05\n" +
