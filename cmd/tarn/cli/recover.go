@@ -341,6 +341,9 @@ func (a *app) recoveryProgress(ctx context.Context, id string) (heir *tarnv1.Rep
 		all, parts, err = a.replicasOfMembers(ctx, s, tarnv1.ReplicaState_REPLICA_STATE_ACTIVE)
 	}
 	p = progress{text: "receives", fraction: -1}
+	if err == nil {
+		err = a.checkSource(ctx, s, &p)
+	}
 	for _, r := range all {
 		if why := display.ReplicaError(r); why != "" && (p.text == "receives" || !r.GetObserved().GetError().GetRetrying()) {
 			p.text = parts[r.GetShareId()].GetName() + ": " + why + unreadableAdvice(r)

@@ -10,6 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"tarn/agent/naming"
 	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
@@ -163,6 +165,29 @@ func unreadableAdvice(r *tarnv1.Replica) string {
 	default:
 		return ""
 	}
+}
+
+// checkSource returns an error if the copy from which a share is being recovered has been deleted, so that its data
+// never come. If that copy only fails, p gets the cluster's advice.
+func (a *app) checkSource(ctx context.Context, s *tarnv1.Share, p *progress) error {
+	id := s.GetFencing().GetRecoveringFrom()
+	if id == "" {
+		return nil
+	}
+	source, err := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
+	if source.GetObserved().GetError() != nil {
+		p.text = s.GetServing().GetReason()
+	}
+	if connect.CodeOf(err) != connect.CodeNotFound {
+		return err
+	}
+	// The record of a borrowed copy also goes when the recovery ends.
+	if s, err = a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: s.GetId()}); s.GetFencing().GetRecoveringFrom() != id {
+		return err
+	}
+	a.Pending = command.Pending{}
+	return fail(exitRefused, "share %q cannot come back: the copy that it was reading has been deleted", s.GetName()).
+		next("`tarn share show %s` says how to go on", s.GetId())
 }
 
 // giveUpRecovery ends the recovery of a new share, and reports whether there was one. The copy that it reads stays.
