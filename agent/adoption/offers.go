@@ -71,14 +71,33 @@ func OfferFits(o *tarnv1.Offer, raw, poolKey bool) bool {
 	return o.GetRaw() == raw && (o.GetEncrypted() || !poolKey)
 }
 
-// Bases returns the snapshots from which an offer may continue as the copy of a source. The source's name lacks its pool.
-// Datasets that were received from one template have old snapshots in common, so only the newer half counts unless
-// the offer's name ends with the source's.
-func Bases(o *tarnv1.Offer, source string) []uint64 {
-	if strings.HasSuffix(o.GetFormerDataset(), "/"+source) {
-		return o.GetGuids()
+// Bases tells from which snapshots the offers of one pool may continue. Datasets that were received from one template
+// have old snapshots in common, which say nothing about whose copy they are.
+type Bases struct{ holders map[uint64]int }
+
+// BasesOf counts the offers that have each snapshot.
+func BasesOf(offers []*tarnv1.Offer) Bases {
+	b := Bases{map[uint64]int{}}
+	for _, o := range offers {
+		for _, guid := range o.GetGuids() {
+			b.holders[guid]++
+		}
 	}
-	return o.GetGuids()[:(len(o.GetGuids())+1)/2]
+	return b
+}
+
+// IsShared reports whether several offers have a snapshot.
+func (b Bases) IsShared(guid uint64) bool { return b.holders[guid] > 1 }
+
+// Of returns the snapshots from which an offer may continue as the copy of a source, whose name lacks its pool. The
+// older half counts only if the offer's name ends with the source's, and no other offer has them.
+func (b Bases) Of(o *tarnv1.Offer, source string) []uint64 {
+	all := o.GetGuids()
+	newer, older := all[:(len(all)+1)/2], all[(len(all)+1)/2:]
+	if !strings.HasSuffix(o.GetFormerDataset(), "/"+source) {
+		return newer
+	}
+	return slices.Concat(newer, slices.DeleteFunc(slices.Clone(older), b.IsShared))
 }
 
 // PlanOffers finds the offer of each source dataset. versions are those of the sources, by name.
@@ -89,11 +108,12 @@ func PlanOffers(q *tarnv1.OfferPlanQuestion, sources []zfs.Dataset, versions map
 			having[zfs.GUID(guid)] = append(having[zfs.GUID(guid)], o)
 		}
 	}
+	bases := BasesOf(q.GetOffers())
 	for _, d := range sources {
 		var related []*tarnv1.Offer
 		_, name, _ := strings.Cut(d.Name, "/")
 		for _, v := range slices.Backward(versions[d.Name]) {
-			isOther := func(o *tarnv1.Offer) bool { return !slices.Contains(Bases(o, name), uint64(v.GUID)) }
+			isOther := func(o *tarnv1.Offer) bool { return !slices.Contains(bases.Of(o, name), uint64(v.GUID)) }
 			related = append(related, slices.DeleteFunc(slices.Clone(having[v.GUID]), isOther)...)
 		}
 		raw := hasOwnKey(d) || d.Encrypted && q.GetSource().GetBackup()

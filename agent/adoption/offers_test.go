@@ -22,3 +22,16 @@ func TestOfferIsNotTakenForASiblingOfItsSource(t *testing.T) {
 		}
 	}
 }
+
+// The name of the offer of tank/x/a ends with that of tank/a, too.
+func TestTopLevelDatasetLeavesTheOfferOfItsNamesake(t *testing.T) {
+	const template = 1
+	q := &tarnv1.OfferPlanQuestion{Offers: []*tarnv1.Offer{
+		{FormerDataset: "box/x/a", Guids: []uint64{3, 2, template}}, {FormerDataset: "box/x/b", Guids: []uint64{5, 4, template}},
+	}}
+	versions := map[string][]zfs.Version{"tank/a": {{GUID: template}}, "tank/x/a": {{GUID: template}, {GUID: 2}}}
+	plan := PlanOffers(q, []zfs.Dataset{{Name: "tank/a"}, {Name: "tank/x/a"}}, versions)
+	if !maps.Equal(plan.GetContinued(), map[string]string{"tank/x/a": "box/x/a"}) {
+		t.Error(plan)
+	}
+}

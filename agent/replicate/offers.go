@@ -10,6 +10,7 @@ import (
 	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/stream"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -28,9 +29,6 @@ func (w *Worker) takeOffer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	offers = slices.DeleteFunc(offers, func(o adoption.Offer) bool {
-		return !adoption.OfferFits(o.Offer, w.s.a.GetEncrypted(), w.s.a.GetPoolKey())
-	})
 	offer, err := w.relatedOffer(ctx, offers)
 	if w.s.noOffer = err == nil && offer.Name == ""; offer.Name == "" {
 		return err
@@ -42,16 +40,28 @@ func (w *Worker) takeOffer(ctx context.Context) error {
 	return w.cfg.Engine.Rename(ctx, offer.Name, w.l.staging())
 }
 
-// relatedOffer returns the zero Offer if the source has no snapshot of any.
+// relatedOffer returns the zero Offer if the source has no snapshot of any that fits. It asks first about the snapshots
+// that only one offer has.
 func (w *Worker) relatedOffer(ctx context.Context, offers []adoption.Offer) (adoption.Offer, error) {
-	var guids []zfs.GUID
-	having := map[zfs.GUID]adoption.Offer{}
+	var described []*tarnv1.Offer
 	for _, o := range offers {
-		for _, guid := range adoption.Bases(o.Offer, w.s.a.GetLabel().GetDataset()) {
-			guids, having[zfs.GUID(guid)] = append(guids, zfs.GUID(guid)), o
+		described = append(described, o.Offer)
+	}
+	var unique, shared []zfs.GUID
+	bases, having := adoption.BasesOf(described), map[zfs.GUID]adoption.Offer{}
+	for _, o := range offers {
+		if !adoption.OfferFits(o.Offer, w.s.a.GetEncrypted(), w.s.a.GetPoolKey()) {
+			continue
+		}
+		for _, guid := range bases.Of(o.Offer, w.s.a.GetLabel().GetDataset()) {
+			if having[zfs.GUID(guid)] = o; bases.IsShared(guid) {
+				shared = append(shared, zfs.GUID(guid))
+			} else {
+				unique = append(unique, zfs.GUID(guid))
+			}
 		}
 	}
-	for some := range slices.Chunk(guids, stream.MaxHave) {
+	for some := range slices.Chunk(append(unique, shared...), stream.MaxHave) {
 		if common, err := w.commonWithSource(ctx, some); common != 0 || err != nil {
 			return having[common], err
 		}
