@@ -244,19 +244,21 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 	if !slices.Equal(received, f.received) {
 		props[naming.MarkReceived] = received.Text(f.boundaries())
 	}
+	if demotes(w.s.a) {
+		props[naming.MarkFencedAt] = w.s.head().GUID.String()
+	}
 	proof := w.proofAs(m)
 	proof.addTo(props, *f.ds)
 	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), props); err != nil {
 		return err
 	}
 	w.s.adopt(proof)
-	if text, changed := props[naming.MarkReceived]; changed {
-		f.noteMark(naming.MarkReceived, text)
+	for _, mark := range []string{naming.MarkReceived, naming.MarkFencedAt} {
+		if text, changed := props[mark]; changed {
+			f.noteMark(mark, text)
+		}
 	}
 	f.marks, f.received, f.ds.ReadOnly = m, received, a.readOnly || f.ds.ReadOnly && !a.writable
-	if m.Role == inventory.RoleFenced {
-		w.s.fencedAt = w.s.head().GUID
-	}
 	w.s.touched = w.s.touched || demotes(w.s.a) // the count of written bytes is certain only after a transaction group
 	if a.writable {
 		return w.checkMountWritable(ctx)

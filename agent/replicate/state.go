@@ -92,8 +92,6 @@ type state struct {
 	crowdsOut bool
 	// uncopiedMembers is the argument of Worker.SeeUncopied, or nil.
 	uncopiedMembers *asof.Journal
-	// fencedAt is the head with which this process has last marked the dataset as fenced.
-	fencedAt zfs.GUID
 }
 
 // episode is the part of the state that is reset whenever the replica's role, epoch, operation or

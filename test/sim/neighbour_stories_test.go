@@ -196,3 +196,20 @@ func TestIdleOwnerGoesOnAfterACancelledPromotionAndPruning(t *testing.T) {
 		70s wait
 	`)
 }
+
+func TestIdleOwnerRestartsBeforeItHearsOfTheCancelledPromotion(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s share a s1 dr manual
+		0s copy a s2
+		0s calm
+		60s zrepl s1
+		1s pause-writes a
+		4s promote a s2
+		110ms isolate s1
+		3s cancel a
+		0s tool-snapshot s1
+		1s restart s1
+		3s mend-links
+		70s wait
+	`)
+}
