@@ -61,7 +61,7 @@ func TestCallsOfTheStorageInAPause(t *testing.T) {
 			start := s.cost(
 				func(as *tarnv1.Assignment) { as.Role, as.OpId, as.Epoch = tarnv1.Role_ROLE_ACTIVE, "", 2 },
 				(*tarnv1.ReplicaReport).GetWritable)
-			if want := (operations{"get": 4 * n, "list": 2 * n, "unmount": n, "set": n, "snapshot": 1}); !maps.Equal(stop, want) {
+			if want := (operations{"get": 3 * n, "list": 2*n + 1, "unmount": n, "set": n, "snapshot": 1}); !maps.Equal(stop, want) {
 				t.Errorf("%d members stop with %v, want %v", n, stop, want)
 			}
 			if want := (operations{"get": n, "mount": n, "set": n}); !maps.Equal(start, want) {

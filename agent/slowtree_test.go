@@ -61,7 +61,8 @@ func newSlowTree(t *testing.T, n int, each time.Duration, broken string, edits .
 		}
 		s.all = append(s.all, &tarnv1.Assignment{
 			ReplicaId: id, ShareId: id, GroupId: "0", Pool: "tank", Dataset: name, Path: "/" + name, Role: tarnv1.Role_ROLE_ACTIVE, Epoch: 1,
-			Exports: &tarnv1.Exports{Member: i > 0, Fsid: id, Rules: []*tarnv1.ExportRule{{}}},
+			MemberName: strings.TrimPrefix(strings.Repeat("/d", i), "/"),
+			Exports:    &tarnv1.Exports{Member: i > 0, Fsid: id, Rules: []*tarnv1.ExportRule{{}}},
 		})
 	}
 	for _, edit := range edits {

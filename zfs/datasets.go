@@ -160,6 +160,7 @@ func (h *Host) describe(ctx context.Context, s scope) ([]Dataset, error) {
 	}
 	if !h.isFuse() {
 		discountBinds(list)
+		h.objsets.note(list)
 	}
 	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
 	return list, nil
@@ -267,7 +268,7 @@ func (h *Host) propertyLists() []string {
 		named[2] = "written"
 	}
 	if h.build.bookmarks {
-		named = append(named, PropOverlay, PropZoned)
+		named = append(append(named, PropOverlay, PropZoned), ofMountFlags...)
 	}
 	if h.build.snapshotsChanged {
 		named = append(named, propSnapshotsChanged)
@@ -276,7 +277,7 @@ func (h *Host) propertyLists() []string {
 		named = append(named, "receive_resume_token")
 	}
 	if h.build.raw {
-		named = append(named, "encryption", "encryptionroot", "keystatus", PropKeyLocation, PropKeyFormat, "prevsnap")
+		named = append(named, "encryption", "encryptionroot", "keystatus", PropKeyLocation, PropKeyFormat, "prevsnap", propObjset)
 	}
 	switch {
 	case h.user != nil:

@@ -65,6 +65,7 @@ type Host struct {
 	// sends and receives limit the number of concurrent streams on zfs-fuse. They are nil otherwise.
 	sends, receives *slots
 	revisions       revisions
+	objsets         objsets
 	// remounting lets one mountAnew run at a time.
 	remounting sync.Mutex
 

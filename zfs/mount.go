@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -71,15 +70,6 @@ func (h *Host) isUnmountedLegacy(ctx context.Context, name string, err error) bo
 	}
 	d, lookErr := h.Dataset(ctx, name)
 	return lookErr == nil && !d.Mounted
-}
-
-// objsetStat returns the file that exists while the kernel has a filesystem open. OpenZFS 0.7 has none.
-func (h *Host) objsetStat(ctx context.Context, name string) (string, error) {
-	got, err := h.Get(ctx, name, "objsetid")
-	if id, unknown := strconv.ParseUint(got["objsetid"].Value, 10, 64); unknown == nil {
-		return fmt.Sprintf("%s%s/objset-0x%x", kstatDir, poolOf(name), id), nil
-	}
-	return "", err
 }
 
 // isReleased reports whether the kernel has certainly closed a filesystem, so that zfs unmount has nothing to do.

@@ -183,6 +183,12 @@ func (d *Dataset) fill(r record) (err error) {
 		}
 	case PropReadOnly:
 		d.ReadOnly = r.value == "on"
+	case PropSetuid, PropDevices, "exec", PropATime, "relatime":
+		if r.value == "off" {
+			d.mountFlags |= flagIfOff[r.property]
+		}
+	case propObjset:
+		d.objset, _ = strconv.ParseUint(r.value, 10, 64) // otherwise an unmount asks for it
 	case "origin":
 		d.Origin = strings.TrimPrefix(r.value, "-")
 	case "used":

@@ -60,24 +60,37 @@ func (h *Host) MountWithoutLinks(ctx context.Context, d Dataset) error {
 	return errors.Join(&Error{Op: "mount", Object: name, Class: ErrInvalid, Text: d.Mountpoint + " was replaced during the mount"}, err)
 }
 
-// mountAt mounts a filesystem of the kernel's ZFS on an open directory, with the flags that zfs mount
-// derives from its properties.
-func (h *Host) mountAt(ctx context.Context, d Dataset, dir int) error {
-	got, err := h.Get(ctx, d.Name, PropSetuid, PropDevices, "exec", PropATime, "relatime", PropReadOnly)
-	if err != nil {
-		return err
-	}
-	var flags uintptr
-	for prop, flag := range map[string]uintptr{PropSetuid: unix.MS_NOSUID, PropDevices: unix.MS_NODEV, "exec": unix.MS_NOEXEC, PropATime: unix.MS_NOATIME} {
-		if got[prop].Value == "off" {
-			flags |= flag
+// ofMountFlags are the properties from which zfs mount derives the flags of mount(2), besides readonly.
+var ofMountFlags = []string{PropSetuid, PropDevices, "exec", PropATime, "relatime"}
+
+// flagIfOff has the flag for each of ofMountFlags.
+var flagIfOff = map[string]uintptr{
+	PropSetuid: unix.MS_NOSUID, PropDevices: unix.MS_NODEV, "exec": unix.MS_NOEXEC, PropATime: unix.MS_NOATIME, "relatime": unix.MS_STRICTATIME,
+}
+
+// mountFlagsOf returns the flags with which zfs mount would mount a filesystem. d may be some seconds old, so it
+// decides only if it is writable and harmless: ZFS itself obeys a later readonly=on, but no later setuid=off.
+func (h *Host) mountFlagsOf(ctx context.Context, d Dataset) (flags uintptr, err error) {
+	const harmless = unix.MS_NOSUID | unix.MS_NODEV
+	if d.ReadOnly || d.mountFlags&harmless != harmless {
+		if d, err = h.Dataset(ctx, d.Name); err != nil {
+			return 0, err
 		}
 	}
-	if flags&unix.MS_NOATIME == 0 && got["relatime"].Value == "off" {
-		flags |= unix.MS_STRICTATIME
+	if flags = d.mountFlags; flags&unix.MS_NOATIME != 0 {
+		flags &^= unix.MS_STRICTATIME
 	}
-	if got[PropReadOnly].Value != "off" {
+	if d.ReadOnly {
 		flags |= unix.MS_RDONLY
+	}
+	return flags, nil
+}
+
+// mountAt mounts a filesystem of the kernel's ZFS on an open directory.
+func (h *Host) mountAt(ctx context.Context, d Dataset, dir int) error {
+	flags, err := h.mountFlagsOf(ctx, d)
+	if err != nil {
+		return err
 	}
 	if err := unix.Mount(d.Name, "/proc/self/fd/"+strconv.Itoa(dir), "zfs", flags, ""); err != nil {
 		class := ErrUnclassified

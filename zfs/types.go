@@ -60,6 +60,7 @@ const (
 	PropKeyLocation = "keylocation" // file:///path
 
 	propSnapshotsChanged = "snapshots_changed" // OpenZFS 2.2
+	propObjset           = "objsetid"          // OpenZFS 0.8
 )
 
 // Dataset is a filesystem or a volume as zfs get shows it at one moment. Sizes are bytes.
@@ -111,6 +112,10 @@ type Dataset struct {
 	ResumeToken string
 	// User holds the user properties (names with a colon).
 	User map[string]Property
+
+	// objset is the property objsetid, or 0. mountFlags has flagIfOff for each such property that is off.
+	objset     uint64
+	mountFlags uintptr
 }
 
 // Local returns the value of a user property that is set on the dataset itself, or "".

@@ -3,6 +3,7 @@ package replicate
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -135,9 +136,30 @@ func (w *Worker) afterAction(ctx context.Context, k kind) {
 		w.report() // the leader's patience counts from it
 		w.cfg.Team.meet(ctx, w, unmounted)
 	case k == doMark:
+		w.marked = inventory.Now()
 		w.cfg.Team.meet(ctx, w, marked)
 	}
 }
+
+// readOwnDataset reads the replica's dataset. After the marks of a demotion, one listing serves all members of a tree
+// and its survey.
+func (w *Worker) readOwnDataset(ctx context.Context) (zfs.Dataset, error) {
+	since := w.marked
+	if w.marked = 0; since != 0 && w.s.inTree() {
+		tree := w.cfg.Team.listing(since, func() (*inventory.View, error) { return w.cfg.Inventory.Only(ctx, w.top()) })
+		if d := tree.Named(w.l.dataset()); d != nil && d.Written >= 0 {
+			w.stoppedTree.Store(tree)
+			own := *d
+			own.User = maps.Clone(d.User) // the worker edits its facts
+			return own, nil
+		}
+	}
+	return w.cfg.Engine.Dataset(ctx, w.l.dataset())
+}
+
+// TakeStoppedTree returns, once, the listing that followed the marks of the present demotion, or nil. Any goroutine may
+// call it.
+func (w *Worker) TakeStoppedTree() *inventory.View { return w.stoppedTree.Swap(nil) }
 
 func (w *Worker) tellStopped() {
 	if w.s.stopped() && w.cfg.Stopped != nil {

@@ -24,7 +24,7 @@ func (w *Worker) renewFacts(ctx context.Context) (facts, error) {
 	if w.stale || f.ds == nil || f.astray {
 		return w.readFacts(ctx, w.l)
 	}
-	d, err := w.cfg.Engine.Dataset(ctx, w.l.dataset())
+	d, err := w.readOwnDataset(ctx)
 	if err != nil || d.GUID != f.ds.GUID || d.Mounted != f.ds.Mounted || d.ResumeToken != f.ds.ResumeToken || inventory.MarksOf(d) != f.marks ||
 		!d.Mounted && len(zfs.MountedAt(d.Name)) > 0 {
 		return w.readFacts(ctx, w.l)
@@ -42,6 +42,7 @@ func (w *Worker) renewFacts(ctx context.Context) (facts, error) {
 func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	var f facts
 	var err error
+	w.marked = 0
 	if err = w.readDataset(ctx, l, &f); err != nil {
 		return f, err
 	}

@@ -178,6 +178,7 @@ func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stopComparison()
 	w.stopPull()
 	w.unfollow()
+	w.stoppedTree.Store(nil)
 	w.s.episode = episode{wantPull: true, begun: time.Now(), touched: true, turn: time.Now().Add(w.s.turnPatience(old, w.cfg.Team.size()))}
 	if old.GetRole() != w.s.a.GetRole() { // an administrator may change the properties of an active replica
 		w.s.props = shareProperties{base: w.s.props.base, aliases: map[properties.Alias]bool{}}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/inventory"
 	"tarn/internal/loop"
 )
 
@@ -49,6 +50,7 @@ type Team struct {
 	blocked  map[string]time.Time // by replica: from when on a failure counts
 	resting  map[*Worker]bool     // they wait for the end of the start
 	finals   *finals              // the snapshots that have not been ordered yet
+	listed   *treeListing         // the last one of the pause
 
 	clearUntil time.Time // see askToClear
 }
@@ -59,6 +61,13 @@ type finals struct {
 	turn  loop.Turn // guards taken and err
 	taken bool
 	err   error
+}
+
+// treeListing is a listing of a tree that has all changes from before asked. view is nil if it has failed.
+type treeListing struct {
+	asked inventory.Moment
+	done  chan struct{}
+	view  *inventory.View
 }
 
 // advance notes that a member has made progress by an action.
@@ -111,6 +120,9 @@ func (t *Team) move(w *Worker, to stage) {
 		t.stages[w], t.advanced = to, time.Now()
 		t.counts[to]++
 		t.largest = max(t.largest, len(t.stages))
+	}
+	if len(t.stages) == 0 {
+		t.listed = nil
 	}
 	if from == outside {
 		return
@@ -198,6 +210,30 @@ func (t *Team) takeOnce(ctx context.Context, w *Worker, batch *finals) error {
 		batch.err = w.cfg.Engine.Snapshot(ctx, batch.names...)
 	}
 	return batch.err
+}
+
+// listing returns a listing that has begun after since, and calls list unless another member has done that. It returns
+// nil if the listing fails or keeps the member waiting.
+func (t *Team) listing(since inventory.Moment, list func() (*inventory.View, error)) *inventory.View {
+	t.mu.Lock()
+	lists := t.listed == nil || t.listed.asked < since
+	if lists {
+		t.listed = &treeListing{asked: inventory.Now(), done: make(chan struct{})}
+	}
+	shared := t.listed
+	t.mu.Unlock()
+	if lists {
+		if view, err := list(); err == nil {
+			shared.view = view
+		}
+		close(shared.done)
+	}
+	select {
+	case <-shared.done:
+		return shared.view
+	case <-time.After(stagePatience):
+		return nil
+	}
 }
 
 // starts reports whether clients still wait for members after a promotion. If so, w is woken when that ends.

@@ -32,6 +32,8 @@ type Worker struct {
 	pruner  *retention.Pruner
 	catalog inventory.Catalog
 	tree    atomic.Pointer[surveyed]
+	// stoppedTree is for TakeStoppedTree.
+	stoppedTree atomic.Pointer[inventory.View]
 	// onlyMembersIn is the epoch in which a former owner's tree had no dataset that is left out of the group.
 	// surveyedIn is the epoch in which that was last examined.
 	onlyMembersIn, surveyedIn atomic.Uint64
@@ -55,9 +57,10 @@ type Worker struct {
 
 	// Only the goroutine of Run uses the remaining fields.
 	s        state
-	begun    time.Time // of the present round
-	stale    bool      // facts have to be read again
-	compare  bool      // a full compare was asked for
+	begun    time.Time        // of the present round
+	stale    bool             // facts have to be read again
+	marked   inventory.Moment // when a demotion has marked the dataset, until the facts are read again; otherwise 0
+	compare  bool             // a full compare was asked for
 	failures map[kind]*failure
 	rebound  bool // root was told of a mount, and of no unmount since
 	refusal  *failure
@@ -230,6 +233,9 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	}
 	if g.Blocks = new(w.view.blocks); w.assigned.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 		g.Comparisons = w.cfg.Comparisons
+	}
+	if demotes(w.assigned) {
+		g.Stopping = w.catalog.Versions()
 	}
 	if w.view.report == nil {
 		g.Refusal = fmt.Errorf("replica %s has not read its marks yet: %w", w.cfg.ReplicaID, stream.ErrNothing)

@@ -45,7 +45,7 @@ func (s *Server) digests(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	turn.Begin(v.GUID)
-	size := s.estimate(ctx, pullBody{}, plan{}, zfs.SendRequest{Dataset: v.Dataset, To: v.Name, Flags: zfs.StreamFlags{Raw: g.Raw}})
+	size := s.estimate(ctx, g, pullBody{}, plan{}, zfs.SendRequest{Dataset: v.Dataset, To: v.Name, Flags: zfs.StreamFlags{Raw: g.Raw}})
 	w.Header().Set("Trailer", headerResult)
 	w.Header().Set(headerStep, string(encode(Step{Kind: KindFull, To: v.GUID, ToName: v.Name, Estimate: size})))
 	result := "ok"

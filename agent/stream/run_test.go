@@ -113,3 +113,27 @@ func TestRunOfAnAbsentReceiverIsPinnedWhole(t *testing.T) {
 		t.Errorf("the source has %v", versions)
 	}
 }
+
+func TestStoppingSourceListsOnlyForACopyThatIsBehind(t *testing.T) {
+	c := newCopier(t)
+	c.snapshot(t, "a", "a")
+	c.pull(t)
+	stop := func() { _, c.grant.Stopping, _ = c.fs.Peek("tank/d") }
+	stop()
+	var calls []string
+	c.fs.SetHooks(func(_ int, op, _ string) error { calls = append(calls, op); return nil }, nil)
+	req := c.request()
+	req.Have = c.grant.Stopping.GUIDs()
+	p, err := c.client.Pull(t.Context(), req)
+	fatal(t, err)
+	if p.Close(); !p.Step.UpToDate() || len(calls) > 0 {
+		t.Errorf("a copy with the head gets %+v, after the calls %v", p.Step, calls)
+	}
+	c.snapshot(t, "b", "b")
+	c.snapshot(t, "final", "c")
+	stop()
+	c.grant.Stopping = slices.Delete(c.grant.Stopping, 1, 2) // another tool has taken b unnoticed
+	if got := c.pull(t); got != "b" {
+		t.Errorf("a copy that is behind gets %q", got)
+	}
+}

@@ -68,9 +68,14 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 }
 
 // prepare plans a step and starts its stream, which is nil if there is nothing to send. It lists the dataset, because
-// anybody may have taken a snapshot, unless the receiver is still behind the last listing. It retries once if a snapshot
-// disappears meanwhile.
+// anybody may have taken a snapshot, unless the receiver is still behind the last listing, or has the head of a source
+// that is stopping. It retries once if a snapshot disappears meanwhile.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
+	if req.hasOnly(g.Stopping.Newest().GUID) {
+		if p, src, err := s.begin(ctx, g, newBacklog(g.Stopping), req); err == nil {
+			return p, src, nil
+		}
+	}
 	if b := s.takeBacklog(req); b != nil {
 		if p, src, err := s.begin(ctx, g, b, req); err == nil && src != nil {
 			return p, src, nil
@@ -90,6 +95,12 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 			return p, src, err
 		}
 	}
+}
+
+// hasOnly reports whether head is the receiver's newest snapshot, and no part of another one has arrived or is wanted.
+func (req pullBody) hasOnly(head zfs.GUID) bool {
+	plain := req.Token == "" && req.Want == 0
+	return plain && len(req.Have) > 0 && req.Have[0] == head
 }
 
 // goneAmong returns those of the snapshots asked that versions lack, or nil if none were asked.
@@ -145,7 +156,7 @@ func (s *Server) begin(ctx context.Context, g Grant, b *backlog, req pullBody) (
 	}
 	sr := sendRequest(g, req.Token, p)
 	if len(p.run) == 0 {
-		p.step.Estimate = s.estimate(ctx, req, p, sr)
+		p.step.Estimate = s.estimate(ctx, g, req, p, sr)
 	}
 	src, err := s.cfg.Engine.Send(ctx, sr)
 	if err != nil {
@@ -164,9 +175,11 @@ const worthAsking = 64 << 20
 const estimatePatience = 15 * time.Second
 
 // estimate returns the size of a step in bytes, or 0 if unknown.
-func (s *Server) estimate(ctx context.Context, req pullBody, p plan, sr zfs.SendRequest) int64 {
-	if n := s.cfg.Board.stepBytes(req.Source, p.base.GUID, p.to.GUID); n >= 0 && n < worthAsking && req.Token == "" {
-		return n
+func (s *Server) estimate(ctx context.Context, g Grant, req pullBody, p plan, sr zfs.SendRequest) int64 {
+	switch n := s.cfg.Board.stepBytes(req.Source, p.base.GUID, p.to.GUID); {
+	case req.Token != "":
+	case g.Stopping != nil, n >= 0 && n < worthAsking:
+		return max(0, n)
 	}
 	ctx, cancel := context.WithTimeout(ctx, estimatePatience)
 	defer cancel()

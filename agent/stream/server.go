@@ -77,6 +77,9 @@ type Grant struct {
 	Spare func(zfs.GUID) bool
 	// Until is the last snapshot to send, or 0 for the newest.
 	Until zfs.GUID
+	// Stopping has the versions that the source knows of while it stops for a promotion, and is otherwise nil. Clients
+	// wait then, and the promotion itself compares the heads.
+	Stopping zfs.History
 	// LastOnly leaves out all snapshots before that one, also users'.
 	LastOnly bool
 	// Properties reads the share's ZFS properties. Optional.

@@ -190,7 +190,7 @@ func (wondering) Estimate(ctx context.Context, _ zfs.SendRequest) (int64, error)
 func TestEstimateIsACourtesy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, begun := &Server{cfg: Config{Board: NewBoard(), Engine: wondering{}}}, time.Now()
-		if n := s.estimate(t.Context(), pullBody{Token: "t"}, plan{}, zfs.SendRequest{}); n != 0 {
+		if n := s.estimate(t.Context(), Grant{}, pullBody{Token: "t"}, plan{}, zfs.SendRequest{}); n != 0 {
 			t.Errorf("estimated %d", n)
 		}
 		if took := time.Since(begun); took > answerTimeout/4 {

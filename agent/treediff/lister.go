@@ -17,6 +17,8 @@ type Lister struct {
 	Pool *inventory.Pool
 	// MaxAge allows a listing that other readers share. With 0 the tree is listed anew.
 	MaxAge time.Duration
+	// Listed, if it has the root, takes the place of the first listing.
+	Listed *inventory.View
 	// Others returns Input.Others, after the listing. Only a backup needs it.
 	Others func(Input) map[string]string
 }
@@ -83,6 +85,9 @@ func (l Lister) Candidates(ctx context.Context, in Input) (c Candidates, err err
 }
 
 func (l Lister) list(ctx context.Context, root string) (*inventory.View, error) {
+	if l.Listed.Named(root) != nil {
+		return l.Listed, nil
+	}
 	if l.MaxAge > 0 {
 		return l.Pool.Datasets(ctx, l.MaxAge, root)
 	}

@@ -101,7 +101,7 @@ func New(c Config) *Trees {
 func (t *Trees) Preview(ctx context.Context, root string, container bool, q *tarnv1.ManageQuestion) (*tarnv1.TreeSurvey, error) {
 	in := t.previewInput(root, container, q)
 	in.HasFiles = walks{}.hasFiles(ctx, t.storage, in.Base)
-	survey, _, err := t.survey(ctx, in, false)
+	survey, _, err := t.lister(in.Root).Survey(ctx, in)
 	return survey, err
 }
 
@@ -175,7 +175,13 @@ func (t *Trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarn
 		in.Uncopied, in.HasFiles = func(d zfs.Dataset) { uncopied = append(uncopied, d) }, t.walked.hasFiles(ctx, t.storage, in.Base)
 		in.Exported, in.Container = t.foreignExports(), func(d zfs.Dataset) { containers[d.Name] = d }
 	}
-	survey, unseen, err := t.survey(ctx, in, t.last[id].state == now)
+	lister := t.lister(in.Root)
+	if t.last[id].state == now { // a routine survey shares a view that may be some seconds old
+		lister.MaxAge = surveyEvery / 2
+	} else if report.GetDemoteAck() != nil {
+		lister.Listed = worker.TakeStoppedTree()
+	}
+	survey, unseen, err := lister.Survey(ctx, in)
 	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
 		missing := "the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"
 		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{missing}}, report.GetObservedEpoch(), group.GetPreparingOpId())
@@ -249,7 +255,7 @@ func (t *Trees) lookBack(ctx context.Context, group *tarnv1.Assignment, all []*t
 	}
 	namesake := false // the new owner has a member with the name of a dataset that never was copied
 	in.Unmarked = func(zfs.Dataset) { namesake = true }
-	survey, unseen, err := t.survey(ctx, in, false)
+	survey, unseen, err := t.lister(in.Root).Survey(ctx, in)
 	if err != nil {
 		return err
 	}
@@ -294,13 +300,9 @@ func (t *Trees) input(root string, settings *tarnv1.Tree) treediff.Input {
 	}
 }
 
-// survey compares a tree with its members. A routine survey shares a view that may be some seconds old.
-func (t *Trees) survey(ctx context.Context, in treediff.Input, routine bool) (*tarnv1.TreeSurvey, []string, error) {
-	lister := treediff.Lister{Pool: t.poolOf(in.Root), Others: t.others}
-	if routine {
-		lister.MaxAge = surveyEvery / 2
-	}
-	return lister.Survey(ctx, in)
+// lister lists a tree anew.
+func (t *Trees) lister(root string) treediff.Lister {
+	return treediff.Lister{Pool: t.poolOf(root), Others: t.others}
 }
 
 // others returns treediff.Input.Others. It is read after the listing, so that it has each replica whose dataset is listed.
