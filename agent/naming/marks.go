@@ -16,7 +16,7 @@ const (
 	MarkEpoch   = "tarn:epoch"
 	// MarkOp is the promotion that fenced the dataset, or the rebase that is under way.
 	MarkOp = "tarn:op"
-	// MarkFencedAt is the GUID of the newest snapshot when a demotion last marked the dataset.
+	// MarkFencedAt is EPOCH:GUID, with the newest snapshot when a demotion last marked the dataset.
 	MarkFencedAt = "tarn:fenced-at"
 	// MarkPeers lists the replicas that may have pulled from this dataset. It is used to find their
 	// holds on engines that cannot list holds.

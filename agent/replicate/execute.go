@@ -245,7 +245,7 @@ func (w *Worker) mark(ctx context.Context, a action) error {
 		props[naming.MarkReceived] = received.Text(f.boundaries())
 	}
 	if demotes(w.s.a) {
-		props[naming.MarkFencedAt] = w.s.head().GUID.String()
+		props[naming.MarkFencedAt] = fencedAt(w.s.a.GetEpoch(), w.s.head())
 	}
 	proof := w.proofAs(m)
 	proof.addTo(props, *f.ds)

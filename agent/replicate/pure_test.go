@@ -64,6 +64,17 @@ func stateFor(role tarnv1.Role, epoch uint64, m inventory.Marks, change func(*st
 	return s
 }
 
+func TestOnlyTheHeadOfTheCancelledPromotionReplacesTheBase(t *testing.T) {
+	for demotedIn, want := range map[uint64]bool{4: true, 1: false} {
+		s := stateFor(tarnv1.Role_ROLE_ACTIVE, 5, inventory.Marks{Role: inventory.RoleFenced}, nil)
+		s.a.Lineage = []*tarnv1.LineageEntry{{Epoch: 4, OwnerReplicaId: "r"}}
+		s.f.ds.User = map[string]zfs.Property{naming.MarkFencedAt: {Value: fencedAt(demotedIn, s.head()), Source: zfs.SourceLocal}}
+		if s.resumes() != want {
+			t.Errorf("with the mark of epoch %d, it goes on in epoch 5: %t", demotedIn, !want)
+		}
+	}
+}
+
 // takeoverState has a dataset under its former name and none under the replica's.
 func takeoverState(role tarnv1.Role, change func(*state)) *state {
 	s := stateFor(role, 1, inventory.Marks{}, nil)
