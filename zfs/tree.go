@@ -69,7 +69,8 @@ var flagIfOff = map[string]uintptr{
 }
 
 // mountFlagsOf returns the flags with which zfs mount would mount a filesystem. d may be some seconds old, so it
-// decides only if it is writable and harmless: ZFS itself obeys a later readonly=on, but no later setuid=off.
+// decides only if it is writable and harmless: ZFS itself obeys a later readonly=on, but no later setuid=off. A
+// change of exec or atime in those seconds takes effect at the next mount.
 func (h *Host) mountFlagsOf(ctx context.Context, d Dataset) (flags uintptr, err error) {
 	const harmless = unix.MS_NOSUID | unix.MS_NODEV
 	if d.ReadOnly || d.mountFlags&harmless != harmless {

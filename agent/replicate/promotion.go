@@ -146,7 +146,7 @@ func (w *Worker) afterAction(ctx context.Context, k kind) {
 func (w *Worker) readOwnDataset(ctx context.Context) (zfs.Dataset, error) {
 	since := w.marked
 	if w.marked = 0; since != 0 && w.s.inTree() {
-		tree := w.cfg.Team.listing(since, func() (*inventory.View, error) { return w.cfg.Inventory.Only(ctx, w.top()) })
+		tree := w.cfg.Team.listing(w, since, func() (*inventory.View, error) { return w.cfg.Inventory.Only(ctx, w.top()) })
 		if d := tree.Named(w.l.dataset()); d != nil && d.Written >= 0 {
 			w.stoppedTree.Store(tree)
 			own := *d

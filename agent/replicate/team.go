@@ -213,9 +213,13 @@ func (t *Team) takeOnce(ctx context.Context, w *Worker, batch *finals) error {
 }
 
 // listing returns a listing that has begun after since, and calls list unless another member has done that. It returns
-// nil if the listing fails or keeps the member waiting.
-func (t *Team) listing(since inventory.Moment, list func() (*inventory.View, error)) *inventory.View {
+// nil if the listing fails or keeps the member waiting, and to a member that goes on alone: each of those would list anew.
+func (t *Team) listing(w *Worker, since inventory.Moment, list func() (*inventory.View, error)) *inventory.View {
 	t.mu.Lock()
+	if t.stages[w] == outside {
+		t.mu.Unlock()
+		return nil
+	}
 	lists := t.listed == nil || t.listed.asked < since
 	if lists {
 		t.listed = &treeListing{asked: inventory.Now(), done: make(chan struct{})}

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tarn/agent/inventory"
 )
 
 func startingPair() (team *Team, first, second *Worker) {
@@ -57,5 +59,19 @@ func TestDemotionDoesNotReachTheStagesOfAStart(t *testing.T) {
 	team.enter(w, told)
 	if team.reach(w, mounting) {
 		t.Error("a member that is demoted counts as one that mounts")
+	}
+}
+
+func TestMemberThatGoesOnAloneDoesNotListTheTree(t *testing.T) {
+	team, first, second, late := &Team{}, &Worker{}, &Worker{}, &Worker{}
+	team.enter(first, marked)
+	team.enter(second, marked)
+	listings, since := 0, inventory.Now()
+	list := func() (*inventory.View, error) { listings++; return &inventory.View{}, nil }
+	if team.listing(first, since, list) == nil || team.listing(second, since, list) == nil {
+		t.Error("a member of the team gets no listing")
+	}
+	if view := team.listing(late, inventory.Now(), list); view != nil || listings != 1 {
+		t.Errorf("%d listings, and the late member gets %v", listings, view)
 	}
 }
