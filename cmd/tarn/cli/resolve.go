@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -224,19 +225,24 @@ func (a *app) replica(ctx context.Context, ref string) (*tarnv1.Replica, error) 
 // shares and zones may contain slashes.
 func (a *app) replicaBySlash(ctx context.Context, ref string, find shareFinder) (*tarnv1.Replica, error) {
 	var all []found[*tarnv1.Replica]
-	var noShare error
+	var noShare, ambiguous error
 	shares := 0
 	for slash := strings.LastIndexByte(ref, '/'); slash > 0; slash = strings.LastIndexByte(ref[:slash], '/') {
 		at, err := a.replicasAt(ctx, ref[:slash], ref[slash+1:], find)
 		switch {
 		case err == nil:
 			shares++
+		case command.ExitCode(err) == exitUsage:
+			ambiguous = cmp.Or(ambiguous, err)
 		case command.ExitCode(err) != exitNotFound:
 			return nil, err
 		case noShare == nil:
 			noShare = err
 		}
 		all = append(all, at...)
+	}
+	if len(all) == 0 && ambiguous != nil {
+		return nil, ambiguous
 	}
 	if shares == 0 {
 		return nil, noShare
