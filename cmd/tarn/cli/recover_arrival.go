@@ -186,7 +186,7 @@ func (a *app) checkSource(ctx context.Context, s *tarnv1.Share, p *progress) err
 		return err
 	}
 	a.Pending = command.Pending{}
-	return fail(exitRefused, "share %q cannot come back: the copy that it was reading has been deleted", s.GetName()).
+	return fail(exitRefused, "the recovery of share %q cannot go on: the copy that it was reading has been deleted", s.GetName()).
 		next("`tarn share show %s` says how to go on", s.GetId())
 }
 

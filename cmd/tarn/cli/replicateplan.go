@@ -27,7 +27,7 @@ func (c *replicateCmd) printWholePlan(ctx context.Context, a *app, req *tarnv1.R
 	printPoolKeyPlan(a.stderr, req, plan)
 	c.printHistoryPlan(a.stderr, req, plan)
 	if other := plan.GetPassedOver(); other != "" {
-		fmt.Fprintf(a.stderr, "  %s has a snapshot in common, but stays as it is, since it may be in use; `--copy %s` continues it instead\n",
+		fmt.Fprintf(a.stderr, "  %s has a snapshot in common, but may be in use, and stays as it is; `--copy %s` continues it, or says why not\n",
 			command.Printable(other), shellWord(other))
 	}
 	printSpacePlan(a.stderr, plan)
