@@ -64,6 +64,14 @@ func TestAdmissionFollowsTheManual(t *testing.T) {
 	}
 }
 
+func TestOnlyARefusalEndsTheAcceptance(t *testing.T) {
+	for state, want := range map[Admission]bool{Unheard: true, Admitted: true, Refused: false, Displaced: false, TurnedAway: false} {
+		if state.IsAccepted() != want {
+			t.Errorf("state %d is accepted: %t", state, !want)
+		}
+	}
+}
+
 // Each new leader refuses a host for a moment, so that only an unbroken series counts.
 func TestAnotherAnswerBreaksASeriesOfRefusals(t *testing.T) {
 	for _, c := range []struct {

@@ -305,6 +305,20 @@ func TestOnlyAnOperatorLeavesAMemberBehind(t *testing.T) {
 	}
 }
 
+func TestGroupIsAsFarBehindAsItsStalestMember(t *testing.T) {
+	w := groupWorld(t, "x", "y")
+	stalest := w.fsm.View().MembersOf(w.group())[0]
+	w.hosts["b"].stalled = stalest.GetId()
+	w.run(3 * time.Minute)
+	r := NewJudge(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases)).r
+	s := r.facts(w.group())
+	copied := s.replicas[1]
+	own, _ := r.behindAtContact(s, copied)
+	if all, known := r.behindAll(s, copied); !known || all < 3*time.Minute || own > time.Minute {
+		t.Errorf("the group is %s behind (known: %t), and its own dataset %s", all, known, own)
+	}
+}
+
 func TestGroupFailsOverAndIsDrainedAsOne(t *testing.T) {
 	w := groupWorldWith(t, map[string]string{"tarn:auto_failover": "5m"}, "x", "x/y")
 	w.hosts["a"].cut = true

@@ -44,6 +44,8 @@ type simHost struct {
 	busy bool
 	// lagging are the shares that it neither stops nor pulls.
 	lagging map[string]bool
+	// stalled is a share that it never pulls, also outside of an operation.
+	stalled string
 	// open is who has files of its shares open; "" for nobody.
 	open string
 	// alone: other hosts are out of its reach, the control plane is not.
@@ -300,6 +302,9 @@ func (h *simHost) pull(a *tarnv1.Assignment, r *simReplica) {
 	r.ack, r.seal = nil, nil
 	h.prune(a, r)
 	source := h.w.hosts[a.GetSource().GetHostId()]
+	if a.GetShareId() == h.stalled {
+		return
+	}
 	if source == nil || source.cut || h.alone || h.lagging[a.GetShareId()] && a.GetOpId() != "" || h.slow && a.GetOpId() == "" && h.w.now.Sub(r.equalAt) < a.GetCadence().AsDuration() {
 		return
 	}
