@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -31,6 +32,8 @@ var faults = []event{
 	{"off-leader", 2, chooser.ifThreeNodes, (*world).offLeader},
 	{"shut-down", 2, chooser.anyHost, (*world).shutDown},
 	{"isolate", 1, chooser.anyHost, (*world).isolate},
+	{"cut-from-nodes", 0, chooser.anyHost, (*world).cutFromNodes},
+	{"divide", 0, chooser.ownerAndTwoCopies, (*world).divide},
 	{"lag", 1, chooser.anyHost, (*world).lag},
 	{"cut", 10, chooser.links, (*world).cut},
 	{"drop", 2, chooser.links, (*world).drop},
@@ -269,6 +272,27 @@ func (c chooser) allowedClient() []string {
 	var all [][]string
 	for _, client := range slices.Sorted(maps.Keys(c.oracle.denials.allowed)) {
 		all = append(all, []string{client})
+	}
+	return c.oneOf(all)
+}
+
+// cutFromNodes cuts a host off from three nodes that have machines of their own.
+func (w *world) cutFromNodes(args []string) error { return w.cut([]string{args[0], "n1", "n2", "n3"}) }
+
+// divide leaves an owner only the first of two copies, and the nodes only the second.
+func (w *world) divide(args []string) error {
+	owner, with, without := args[0], args[1], args[2]
+	return errors.Join(w.cutFromNodes([]string{owner}), w.cutFromNodes([]string{with}), w.cut([]string{owner, without}))
+}
+
+func (c chooser) ownerAndTwoCopies() []string {
+	var all [][]string
+	for _, s := range c.oracle.shares() {
+		owner := c.oracle.hostOf(c.oracle.ownerOf(s))
+		copies := slices.DeleteFunc(c.oracle.copiesOf(s), func(m *machine) bool { return m == nil || m == owner })
+		if owner != nil && len(copies) > 1 {
+			all = append(all, []string{owner.name, copies[0].name, copies[1].name}, []string{owner.name, copies[1].name, copies[0].name})
+		}
 	}
 	return c.oneOf(all)
 }

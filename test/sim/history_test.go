@@ -29,6 +29,7 @@ var historyCalls = []event{
 	{"revert-to", 4, chooser.anySnapshot, (*world).revertTo},
 	{"keep", 2, chooser.shareAndPolicy, valid((*world).keep)},
 	{"keep-copy", 2, chooser.copyAndPolicy, valid((*world).keepCopy)},
+	{"keep-distant-copy", 0, chooser.distantCopyAndPolicy, valid((*world).keepCopy)},
 	{"replicas", 2, chooser.shareAndNumber, (*world).askForReplicas},
 	{"acknowledge", 4, chooser.shareWithLoss, valid((*world).acknowledge)},
 	{"purge", 8, chooser.shareWithDivergentCopies, (*world).purge},
@@ -257,4 +258,9 @@ func (w *world) recoverAt(args []string) error {
 		w.oracle.ledgerOf(made.GetShareId()).recovery = &recovery{moment: made.GetMoment().AsTime(), source: w.oracle.ledgerOf(s.GetId()).head}
 	}
 	return err
+}
+
+func (c chooser) distantCopyAndPolicy() []string {
+	distant := func(s *tarnv1.Share, p place) bool { return c.oracle.replicaIn(s, p).GetOffsite() != nil }
+	return with(c.shareAndPlace(distant), c.policy()...)
 }

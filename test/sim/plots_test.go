@@ -83,6 +83,24 @@ var (
 		{soon, anyMachine, "replicas replicas keep"}, {later, aCopy, "off isolate lag"}, {late, theOwner, "drain wait wait"},
 		{aMinute, anyMachine, returns}, {late, theOwner, "off wait wait"},
 	}
+	// A partition leaves one copy with the owner, and one with the leader.
+	division = plot{
+		{soon, anyMachine, "copy"}, {aMinute, theOwner, "divide"}, {aMinute, anyMachine, "force force fail-over deny"}, {atOnce, anyMachine, "await"},
+	}
+	// The owner is cut off during a first copy, from the leader first.
+	firstCopy = plot{
+		{soon, anyMachine, "delete-copy wait"}, {later, anyMachine, "copy"}, {soon, theOwner, "cut-from-nodes"},
+		{later, theOwner, "isolate"}, {aMinute, anyMachine, "force fail-over"}, {atOnce, anyMachine, "await"},
+	}
+	// The owner dies while one member is far behind, and no person steps in.
+	straggler = plot{
+		{later, anyMachine, "slow-member"}, {aMinute, anyMachine, "wait"}, {late, theOwner, "off"}, {aMinute, anyMachine, "await"},
+	}
+	// An off-site host is told to give up states that are older than its hold time.
+	oldStates = plot{
+		{soon, anyMachine, "keep-distant-copy wait"}, {late, anyMachine, "keep-state snapshot"}, {late, anyMachine, "wait"},
+		{late, anyMachine, "drop-snapshot keep-distant-copy"}, {late, anyMachine, "wait"},
+	}
 )
 
 // anyPlot prefers the plots that get far in this cluster.
@@ -91,8 +109,17 @@ func (c chooser) anyPlot() plot {
 	if c.cluster.Hosts > 2 {
 		plots = append(plots, removal, removal, removal, absence, absence)
 	}
+	if c.cluster.Shape == threeNodes && c.cluster.Hosts > 2 {
+		plots = append(plots, division, division)
+	}
+	if c.cluster.Shape == threeNodes && c.cluster.FirstCopy > 0 {
+		plots = append(plots, firstCopy)
+	}
+	if c.cluster.ShortHold {
+		plots = append(plots, oldStates, oldStates)
+	}
 	if c.tree {
-		plots = append(plots, lateLoss, lateLoss, lateLoss, lateLoss, clearance)
+		plots = append(plots, lateLoss, lateLoss, lateLoss, lateLoss, clearance, straggler, straggler)
 	}
 	return pick(c.r, plots)
 }
