@@ -60,6 +60,7 @@ var suites = []suite{
 	onHost("model", step{packages: sequential + " ./test ./test/model/... ./test/suites"}),
 	{name: "sim", fresh: true, steps: []step{{packages: "./test/sim", flags: "-timeout 1h", args: "-seeds 800 -trees 200"}}},
 	{name: "sim-release", fresh: true, steps: []step{{packages: "./test/sim", flags: "-timeout 2h", args: "-seeds 2000 -trees 200"}}},
+	{name: "mutants", steps: []step{{packages: "./test/mutants", flags: "-v -timeout 6h", args: "-mutants ${MUTANTS:-150} -after ${AFTER:-0}"}}},
 	onHost("e2e",
 		step{name: "root", packages: "./test/e2e", run: e2eOfRoot, env: e2e, args: "-promotions 10"},
 		step{name: "nobody", packages: "./test/e2e", skip: e2eOfRoot + "|TestManilaWire|" + e2eOfGate + "|" + e2eOfClients + "|" + e2eOfAlerts + "|" + e2eOfGrafana, env: e2e, flags: asNobody},
