@@ -39,3 +39,16 @@ func TestShortRenewals(t *testing.T) {
 		}
 	}
 }
+
+func TestAnotherRightIsAskedForInFull(t *testing.T) {
+	for _, other := range []*tarnv1.LeaseShare{{ShareId: "other", ReplicaId: "r"}, {ShareId: "s", ReplicaId: "other"}} {
+		var last LastGrant
+		leader := &revisedLeader{revision: []byte("a")}
+		for _, wanted := range []*tarnv1.LeaseShare{{ShareId: "s", ReplicaId: "r"}, other} {
+			_, _, err := last.Renew(t.Context(), leader, &tarnv1.RenewLeaseRequest{Shares: []*tarnv1.LeaseShare{wanted}})
+			if err != nil || leader.named != 1 {
+				t.Errorf("for %v, %d shares were named: %v", wanted, leader.named, err)
+			}
+		}
+	}
+}

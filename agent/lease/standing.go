@@ -28,8 +28,8 @@ type Right struct {
 func (k *Keeper) Right(replicaID string) (Right, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	g, ok := k.grants.byReplica[replicaID]
-	return k.grants.right(g), ok && (g.standing || k.grants.until(g) > 0)
+	g := k.grants.byReplica[replicaID]
+	return k.grants.right(g), g.standing || k.grants.until(g) > 0
 }
 
 // Rights returns all standing rights, and without their Until those that pledges could extend. If leases is true, it

@@ -132,7 +132,7 @@ func (in input) decide() (v verdict) {
 		switch {
 		case x.Kind == zfs.KindSnapshot:
 			snaps = append(snaps, x)
-		case id != "" && in.unknown[id]:
+		case in.unknown[id]:
 			v.cursors = append(v.cursors, x)
 		case id != "":
 			marked[x.GUID] = true
@@ -281,7 +281,7 @@ func (in input) judgeHolds(s zfs.Version, needed bool, v *verdict) (held []reaso
 		r := release{tag: tag, name: s.Name}
 		replica := naming.HoldOwner(tag)
 		switch {
-		case replica != "" && in.unknown[replica]:
+		case in.unknown[replica]:
 			v.release = append(v.release, r)
 			v.stale++
 		case tag == naming.HoldLast+in.self && !in.following && (!needed || in.noHolds):

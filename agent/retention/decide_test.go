@@ -43,6 +43,30 @@ func TestPruneTable(t *testing.T) {
 	}
 }
 
+// An unknown owner loses its holds and bookmarks, so those of other tools must have none.
+func TestOtherToolsHaveNoOwner(t *testing.T) {
+	bookmark := zfs.Version{Kind: zfs.KindBookmark, Name: "zrepl_CURSOR"}
+	got := owners([]zfs.Version{bookmark}, map[string][]string{"tarn.s.1.1": {"operator", "tarn.step.peer"}})
+	if !slices.Equal(got, []string{"peer"}) {
+		t.Errorf("the owners are %q", got)
+	}
+}
+
+func TestUsersSnapshotIsKnownByItsName(t *testing.T) {
+	if got := (input{}).ownerReasons(version(1, "tarn-user-a", 0)); len(got) != 1 || got[0].kind != whyUser {
+		t.Errorf("it stays for %v", got)
+	}
+}
+
+func TestSilentPeerNeedsOnlyAProtectedSnapshot(t *testing.T) {
+	in := input{peers: []string{"peer"}, protected: map[zfs.GUID]bool{1: true}}
+	for guid, want := range map[int][]string{1: {"peer"}, 2: nil} {
+		if got := in.silentPeers(version(guid, "tarn.s.1.1", 0)); !slices.Equal(got, want) {
+			t.Errorf("snapshot %d is needed by %v", guid, got)
+		}
+	}
+}
+
 // anyKeeping draws a dataset with every kind of snapshot, hold and cursor.
 func anyKeeping(t *rapid.T) input {
 	names := []string{"tarn.s.1.%d", "tarn-user-%d", "operator-%d", "tarn-final-%d", "tarn-divergent-%d", "tarn.x.%d"}

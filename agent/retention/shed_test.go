@@ -44,6 +44,11 @@ func TestShedStatesOutlastTheCopysPruning(t *testing.T) {
 		short, left := Shortage{Reported: map[string][]zfs.GUID{"copy": all.GUIDs()}}, slices.Clone(all)
 		for range all {
 			copied := short.copied(a, left, now)
+			for guid := range copied {
+				if !Kept(theirs, left, now, false)[guid] {
+					t.Fatalf("state %d counts as copied, and the copy will remove it", guid)
+				}
+			}
 			left = slices.DeleteFunc(left, func(v zfs.Version) bool { return copied[v.GUID] && v != all.Newest() })
 		}
 		onCopy := Kept(theirs, all, now, false)

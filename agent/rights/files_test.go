@@ -110,3 +110,19 @@ func TestMemberOfACopiedGroupWaitsAfterAnUpgradeAndABoot(t *testing.T) {
 		t.Errorf("the host serves %v, want only the share without a copy", woken)
 	}
 }
+
+func TestUnreadableRightsAreNotNone(t *testing.T) {
+	if _, err := (&savedRights{dir: os.DevNull}).load(nil); err == nil {
+		t.Error("no error")
+	}
+}
+
+func TestReportDoesNotLookAtRightsThatAreBeingSaved(t *testing.T) {
+	s, report := &savedRights{}, &tarnv1.ReplicaReport{ReplicaId: "r"}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	reports := []*tarnv1.ReplicaReport{report}
+	if s.markEnded(reports); reports[0] != report {
+		t.Errorf("the report is %v", reports[0])
+	}
+}

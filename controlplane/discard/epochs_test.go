@@ -22,8 +22,11 @@ func TestResumedEpoch(t *testing.T) {
 		"they took over after the promotion": {
 			[]*tarnv1.LineageEntry{first, moved}, 30, &tarnv1.LineageEntry{Epoch: 1, OwnerReplicaId: "a", BaseGuid: 7, At: at(20)},
 		},
-		"they took over before it":     {[]*tarnv1.LineageEntry{first, moved}, 15, nil},
-		"their owner was never left":   {[]*tarnv1.LineageEntry{first}, 30, nil},
+		"they took over before it":   {[]*tarnv1.LineageEntry{first, moved}, 15, nil},
+		"their owner was never left": {[]*tarnv1.LineageEntry{first}, 30, nil},
+		"another owner came earlier": {
+			[]*tarnv1.LineageEntry{{OwnerReplicaId: "c", At: at(5)}, first, moved}, 15, nil,
+		},
 		"their owner is the one again": {[]*tarnv1.LineageEntry{first, moved, back}, 30, nil},
 	} {
 		f := &tarnv1.Fencing{Lineage: c.surviving, OwnerReplicaId: c.surviving[len(c.surviving)-1].GetOwnerReplicaId()}
@@ -31,5 +34,16 @@ func TestResumedEpoch(t *testing.T) {
 		if !proto.Equal(got[0], c.want) {
 			t.Errorf("%s: %v is lost, want %v", name, got[0], c.want)
 		}
+	}
+}
+
+func TestVoidRevertsAloneLoseNothing(t *testing.T) {
+	f := &tarnv1.Fencing{OwnerReplicaId: "a"}
+	revert, promotion := &tarnv1.LineageEntry{OwnerReplicaId: "b", Reverted: true}, &tarnv1.LineageEntry{OwnerReplicaId: "b"}
+	if lost := lostEpochs(f, []*tarnv1.LineageEntry{revert}); len(lost) != 0 {
+		t.Errorf("a revert loses %v", lost)
+	}
+	if lost := lostEpochs(f, []*tarnv1.LineageEntry{promotion, revert}); len(lost) != 2 {
+		t.Errorf("a promotion and a revert lose %v", lost)
 	}
 }
