@@ -175,12 +175,14 @@ func (b *batch) run(entry *raft.Log, cmd *raftv1.Command) *Result {
 	tx := begin(before)
 	record, refusal := tx.apply(cmd)
 	if refusal != nil {
-		b.cur = before.withAuditRecord(b.own, before, entry.Index, cmd, refusal).withOutcome(entry.Index, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
+		b.cur = before.withAuditRecord(b.own, before, entry.Index, cmd, refusal).
+			withOutcome(entry.Index, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
 		return &Result{Index: entry.Index, Err: refusal}
 	}
 	tx.settleWatches(b.own)
 	before.recent.add(tx.changes)
-	b.cur = tx.s.withAuditRecord(b.own, before, entry.Index, cmd, nil).withOutcome(entry.Index, cmd, record, nil, keptOutcomes()).withOutcomeHashed(0, tx.dropped)
+	b.cur = tx.s.withAuditRecord(b.own, before, entry.Index, cmd, nil).
+		withOutcome(entry.Index, cmd, record, nil, keptOutcomes()).withOutcomeHashed(0, tx.dropped)
 	b.wake = append(b.wake, tx.wake...)
 	return &Result{Index: entry.Index, Record: record, Dropped: tx.dropped}
 }

@@ -15,7 +15,7 @@ import (
 // random number, a file, a socket or a goroutine to Apply.
 var allowedImports = map[string]bool{
 	"bufio": true, "bytes": true, "cmp": true, "crypto/sha256": true, "encoding/binary": true, "errors": true, "fmt": true,
-	"hash": true, "io": true, "iter": true, "maps": true, "slices": true, "strconv": true, "strings": true, "sync/atomic": true,
+	"hash": true, "hash/fnv": true, "io": true, "iter": true, "maps": true, "slices": true, "strconv": true, "strings": true, "sync/atomic": true,
 	"math/big": true, "net/netip": true, "regexp": true, "time": true, "unicode/utf8": true,
 	"github.com/google/btree": true, "github.com/hashicorp/raft": true, "google.golang.org/protobuf/proto": true,
 	"google.golang.org/protobuf/types/known/durationpb": true, "google.golang.org/protobuf/types/known/timestamppb": true,

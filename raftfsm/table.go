@@ -2,7 +2,7 @@ package raftfsm
 
 import (
 	"encoding/binary"
-	"hash/maphash"
+	"hash/fnv"
 	"iter"
 	"sync/atomic"
 
@@ -159,10 +159,10 @@ func (t *table[T]) byID(id string, setID func(*T, string)) (*T, bool) {
 	return rec, ok
 }
 
-var slotSeed = maphash.MakeSeed()
-
 func (t *table[T]) slotOf(id string) *atomic.Pointer[T] {
-	return &t.found[maphash.String(slotSeed, id)%uint64(len(t.found))]
+	sum := fnv.New32a()
+	sum.Write([]byte(id))
+	return &t.found[sum.Sum32()%uint32(len(t.found))]
 }
 
 // forget keeps byID from returning a record that is being replaced or removed.
