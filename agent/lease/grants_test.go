@@ -62,3 +62,30 @@ func TestDeadmanWithoutACommandIsRefused(t *testing.T) {
 		t.Error("no error")
 	}
 }
+
+func TestRepeatedGrantCountsOnce(t *testing.T) {
+	asked, grant := Asked{Shares: map[string]Share{"r": {ReplicaID: "r"}}}, &tarnv1.LeaseShare{ReplicaId: "r"}
+	if granted, _, _ := asked.Judge(&tarnv1.RenewLeaseResponse{Granted: []*tarnv1.LeaseShare{grant, grant}}); len(granted) != 1 {
+		t.Errorf("it gives %v", granted)
+	}
+}
+
+func TestOnlyTheGrantThatWasTakenCanStand(t *testing.T) {
+	for name, c := range map[string]struct {
+		replica  string
+		epoch    uint64
+		earlier  time.Duration
+		standing int
+	}{
+		"the one that was taken": {"root", 1, 0, 1},
+		"of another epoch":       {"root", 2, 0, 0},
+		"of an earlier request":  {"root", 1, time.Second, 0},
+		"of another replica":     {"other", 0, time.Second, 0},
+	} {
+		g := newPledgedGroup()
+		answer := &tarnv1.RenewLeaseResponse{Granted: []*tarnv1.LeaseShare{{ReplicaId: c.replica, Epoch: c.epoch, Standing: true}}}
+		if got := g.Stand(answer, Asked{Sent: g.now - c.earlier}); len(got) != c.standing {
+			t.Errorf("%s: %d rights stand", name, len(got))
+		}
+	}
+}
