@@ -18,7 +18,7 @@ import (
 	"tarn/internal/testenv"
 )
 
-// deciding are the files that decide who writes, what is exported and destroyed, which copy takes over and what was lost.
+// deciding are the files that decide on writers, exports, destruction, the choice of a copy and losses.
 const deciding = `
 	agent/lease/*.go agent/rights/*.go
 	agent/replicate/demote.go agent/replicate/emptyfork.go agent/replicate/removalcheck.go agent/replicate/roles.go
