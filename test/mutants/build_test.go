@@ -145,5 +145,10 @@ func (b *build) measure(t *test) (ids []int, err error) {
 // catches reports whether a test fails with a mutant. It has to do so twice, since a busy machine may be the cause.
 func (t test) catches(ctx context.Context, m mutant) bool {
 	limit, variable := 20*time.Second+3*t.took, fmt.Sprint(probe.MutantEnv, "=", m.id)
-	return !t.passes(ctx, limit, variable) && !t.passes(ctx, limit, variable)
+	for range 2 {
+		if t.passes(ctx, limit, variable) {
+			return false
+		}
+	}
+	return true
 }
