@@ -3,6 +3,7 @@ package conf
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"tarn/internal/durable"
@@ -25,10 +26,10 @@ const RevokedFile = "revoked_identities"
 // NodesFile, in the data directory, caches the addresses of all control-plane nodes.
 const NodesFile = "control_nodes"
 
-// LearnedNodes returns all addresses in NodesFile, or none if that cannot be read.
-func (c Config) LearnedNodes() []string {
+// KnownNodes returns the addresses in Join and in NodesFile. The nodes in Join may all have been replaced.
+func (c Config) KnownNodes() []string {
 	text, _ := os.ReadFile(filepath.Join(c.DataDir, NodesFile))
-	return strings.Fields(string(text))
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.Join, strings.Fields(string(text))))))
 }
 
 // LeavingFile, in the agent's data directory, announces a departure for as long as it is locked. It contains

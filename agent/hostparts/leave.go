@@ -2,7 +2,6 @@ package hostparts
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"tarn/agent/conf"
@@ -20,8 +19,7 @@ func Leave(ctx context.Context, cfg conf.Config, served []string, dryRun bool) (
 	if err != nil {
 		return nil, err
 	}
-	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(cfg.Join, cfg.LearnedNodes()))))
-	api, err := client.New(client.Config{Addresses: nodes, TLS: material.ClientConfig(identity.RoleControl), Dial: cfg.Dial})
+	api, err := client.New(client.Config{Addresses: cfg.KnownNodes(), TLS: material.ClientConfig(identity.RoleControl), Dial: cfg.Dial})
 	if err != nil {
 		return nil, err
 	}

@@ -191,7 +191,7 @@ func (e *examination) checkLocalAgent(ctx context.Context) {
 		e.add(install.CheckAgent(cfg)...)
 		e.add(install.CheckStorage(ctx, cfg)...)
 		e.add(install.CheckLines(ctx, cfg.Listen)...)
-		if e.addDaemon(cfg.PKIDir, cfg.Join...); cfg.Offsite.Enabled {
+		if e.addDaemon(cfg.PKIDir, cfg.KnownNodes()...); cfg.Offsite.Enabled {
 			e.ids = nil // the nodes need not reach it
 			e.add(checkContact(cfg))
 		} else {

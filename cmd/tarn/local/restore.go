@@ -238,7 +238,7 @@ func knownNodes(cfg controlplane.Config) []string {
 		all = append(all, s.Addr)
 	}
 	if d, err := readDaemons(); err == nil && d.agent != nil {
-		all = append(all, d.agent.LearnedNodes()...)
+		all = append(all, d.agent.KnownNodes()...)
 	}
 	return all
 }
