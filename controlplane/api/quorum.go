@@ -113,7 +113,8 @@ func (s *operators) ExchangeDiscardedLogs(
 	return &tarnv1.ExchangeDiscardedLogsResponse{Logs: logs}, nil
 }
 
-// restartTime is the longest silence of an agent that counts as its restart.
+// restartTime is the longest silence of an agent that counts as its restart. Such an agent does not wait for its silent
+// node: this server was on meanwhile, so the other has not taken over, and the former agent has waited for earlier denials.
 const restartTime = 15 * time.Second
 
 // checkArrival lets a new agent on the other of two servers wait until this log has the denials that its server knows of.
