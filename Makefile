@@ -71,7 +71,7 @@ COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAI
 .PHONY: test
 test: needs-go vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every test that needs only Go. Takes less than 5 minutes.
 	@RAPID_SEED=$(or $(SEED),1) $(GOTEST) --post-run-command 'sh -c "echo $(COUNTS): make test-all runs the rest"' -- \
-	  -short -count=1 $(GOTESTS) $(LONGEST) ./test/model ./...
+	  -short -skip '^TestMutants$$' -count=1 $(GOTESTS) $(LONGEST) ./test/model ./...
 
 # test/suites/table.go has the steps of the gate and of the suites. They need root, and install Debian packages.
 SUITES := $(TOOLS)/suites
