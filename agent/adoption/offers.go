@@ -16,7 +16,8 @@ import (
 )
 
 // Root on an off-site host offers another tool's copy by moving its datasets below the base. A new replica continues from
-// the offer that has a snapshot in common with its source. So the cluster never names a dataset there.
+// the offer that has a snapshot in common with its source. So the cluster never names a dataset there. If another dataset of
+// the source's pool has a later snapshot of that offer, it is the copy of that one.
 
 // offeredBases is how many of an offer's newest snapshots are compared with a source.
 const offeredBases = 64
@@ -71,63 +72,65 @@ func OfferFits(o *tarnv1.Offer, raw, poolKey bool) bool {
 	return o.GetRaw() == raw && (o.GetEncrypted() || !poolKey)
 }
 
-// Bases tells from which snapshots the offers of one pool may continue. Datasets that were received from one template
-// have old snapshots in common, which say nothing about whose copy they are.
-type Bases struct{ holders map[uint64]int }
-
-// BasesOf counts the offers that have each snapshot.
-func BasesOf(offers []*tarnv1.Offer) Bases {
-	b := Bases{map[uint64]int{}}
-	for _, o := range offers {
-		for _, guid := range o.GetGuids() {
-			b.holders[guid]++
-		}
+// Bases returns the snapshots from which an offer may continue as the copy of a source. The source's name lacks its pool.
+// Datasets that were received from one template have old snapshots in common, so only the newer half counts unless
+// the offer's name ends with the source's.
+func Bases(o *tarnv1.Offer, source string) []uint64 {
+	if strings.HasSuffix(o.GetFormerDataset(), "/"+source) {
+		return o.GetGuids()
 	}
-	return b
+	return o.GetGuids()[:(len(o.GetGuids())+1)/2]
 }
 
-// IsShared reports whether several offers have a snapshot.
-func (b Bases) IsShared(guid uint64) bool { return b.holders[guid] > 1 }
-
-// Of returns the snapshots from which an offer may continue as the copy of a source, whose name lacks its pool. The
-// older half counts only if the offer's name ends with the source's, and no other offer has them.
-func (b Bases) Of(o *tarnv1.Offer, source string) []uint64 {
-	all := o.GetGuids()
-	newer, older := all[:(len(all)+1)/2], all[(len(all)+1)/2:]
-	if !strings.HasSuffix(o.GetFormerDataset(), "/"+source) {
-		return newer
+// GUIDs returns the snapshots of an offer, newest first.
+func GUIDs(o *tarnv1.Offer) (all []zfs.GUID) {
+	for _, guid := range o.GetGuids() {
+		all = append(all, zfs.GUID(guid))
 	}
-	return slices.Concat(newer, slices.DeleteFunc(slices.Clone(older), b.IsShared))
+	return all
 }
 
-// PlanOffers finds the offer of each source dataset. versions are those of the sources, by name.
-func PlanOffers(q *tarnv1.OfferPlanQuestion, sources []zfs.Dataset, versions map[string][]zfs.Version) *tarnv1.OfferPlan {
+// PlanOffers finds the offer of each source dataset. versions are those of the sources, by name. poolHasAny is
+// inventory.Pool.HasAny of their pool.
+func PlanOffers(
+	q *tarnv1.OfferPlanQuestion, sources []zfs.Dataset, versions map[string][]zfs.Version, poolHasAny func([]zfs.GUID) (bool, error),
+) (*tarnv1.OfferPlan, error) {
 	plan, used, having := &tarnv1.OfferPlan{Continued: map[string]string{}}, map[*tarnv1.Offer]bool{}, map[zfs.GUID][]*tarnv1.Offer{}
 	for _, o := range q.GetOffers() {
-		for _, guid := range o.GetGuids() {
-			having[zfs.GUID(guid)] = append(having[zfs.GUID(guid)], o)
+		for _, guid := range GUIDs(o) {
+			having[guid] = append(having[guid], o)
 		}
 	}
-	bases := BasesOf(q.GetOffers())
-	for _, d := range sources {
-		var related []*tarnv1.Offer
+	offerOf := func(d zfs.Dataset) (*tarnv1.Offer, error) {
 		_, name, _ := strings.Cut(d.Name, "/")
-		for _, v := range slices.Backward(versions[d.Name]) {
-			isOther := func(o *tarnv1.Offer) bool { return !slices.Contains(bases.Of(o, name), uint64(v.GUID)) }
-			related = append(related, slices.DeleteFunc(slices.Clone(having[v.GUID]), isOther)...)
-		}
 		raw := hasOwnKey(d) || d.Encrypted && q.GetSource().GetBackup()
-		i := slices.IndexFunc(related, func(o *tarnv1.Offer) bool { return !used[o] && OfferFits(o, raw, q.GetSource().GetPoolKey()) })
-		if i < 0 {
-			plan.SentAgain = append(plan.SentAgain, d.Name)
-			continue
+		for _, v := range slices.Backward(versions[d.Name]) {
+			for _, o := range having[v.GUID] {
+				base := slices.Index(Bases(o, name), uint64(v.GUID))
+				if base < 0 || used[o] || !OfferFits(o, raw, q.GetSource().GetPoolKey()) {
+					continue
+				}
+				if isOfAnother, err := poolHasAny(GUIDs(o)[:base]); !isOfAnother {
+					return o, err
+				}
+			}
 		}
-		plan.Continued[d.Name], used[related[i]] = related[i].GetFormerDataset(), true
+		return nil, nil
+	}
+	for _, d := range sources {
+		switch o, err := offerOf(d); {
+		case err != nil:
+			return nil, err
+		case o == nil:
+			plan.SentAgain = append(plan.SentAgain, d.Name)
+		default:
+			plan.Continued[d.Name], used[o] = o.GetFormerDataset(), true
+		}
 	}
 	for _, o := range q.GetOffers() {
 		if !used[o] {
 			plan.Unused = append(plan.Unused, o.GetFormerDataset())
 		}
 	}
-	return plan
+	return plan, nil
 }

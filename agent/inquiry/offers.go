@@ -47,7 +47,7 @@ func (e *Examiner) planOffers(ctx context.Context, q *tarnv1.OfferPlanQuestion) 
 		_, isSource := slices.BinarySearch(names, d.Name)
 		return !isSource
 	})
-	return adoption.PlanOffers(q, sources, versions.Of), nil
+	return adoption.PlanOffers(q, sources, versions.Of, func(guids []zfs.GUID) (bool, error) { return pool.HasAny(ctx, guids) })
 }
 
 // sourcesOf returns the datasets that a copy would get.

@@ -100,6 +100,20 @@ func (p *Pool) Versions(ctx context.Context, maxAge time.Duration, names ...stri
 	return Versions{d.asked, d.value}, err
 }
 
+// HasAny reports whether a dataset of the pool has one of these snapshots, or a bookmark of it. The listing may be a minute old.
+func (p *Pool) HasAny(ctx context.Context, guids []zfs.GUID) (bool, error) {
+	if len(guids) == 0 {
+		return false, nil
+	}
+	all, err := p.Versions(ctx, time.Minute, p.Name())
+	for _, versions := range all.Of {
+		if slices.ContainsFunc(versions, func(v zfs.Version) bool { return slices.Contains(guids, v.GUID) }) {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
 // Properties is like Datasets, for all properties.
 func (p *Pool) Properties(ctx context.Context, maxAge time.Duration, names ...string) (map[string]zfs.Properties, error) {
 	return undated(p.properties.get(ctx, p, maxAge, names, func(ctx context.Context, roots []string) (map[string]zfs.Properties, error) {

@@ -13,6 +13,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/agent/retention"
+	"tarn/agent/stream"
 	"tarn/zfs"
 )
 
@@ -31,7 +32,7 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 		w.s.unrelated = true
 		return nil
 	}
-	common, err := w.commonWithSource(ctx, have)
+	common, err := w.commonWithSource(ctx, stream.Request{Have: have})
 	if err == nil {
 		w.s.compared, w.s.unrelated = w.s.compared || common != 0, common == 0
 	}

@@ -1,16 +1,17 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"tarn/agent/adoption"
 	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/stream"
-	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -40,49 +41,62 @@ func (w *Worker) takeOffer(ctx context.Context) error {
 	return w.cfg.Engine.Rename(ctx, offer.Name, w.l.staging())
 }
 
-// relatedOffer returns the zero Offer if the source has no snapshot of any that fits. It asks first about the snapshots
-// that only one offer has.
+// relatedOffer returns the zero Offer if none that fits is a copy of the source.
 func (w *Worker) relatedOffer(ctx context.Context, offers []adoption.Offer) (adoption.Offer, error) {
-	var described []*tarnv1.Offer
-	for _, o := range offers {
-		described = append(described, o.Offer)
-	}
-	var unique, shared []zfs.GUID
-	bases, having := adoption.BasesOf(described), map[zfs.GUID]adoption.Offer{}
-	for _, o := range offers {
-		if !adoption.OfferFits(o.Offer, w.s.a.GetEncrypted(), w.s.a.GetPoolKey()) {
-			continue
+	offers = slices.DeleteFunc(offers, func(o adoption.Offer) bool {
+		return !adoption.OfferFits(o.Offer, w.s.a.GetEncrypted(), w.s.a.GetPoolKey())
+	})
+	for {
+		i, err := w.closestOffer(ctx, offers)
+		if i < 0 {
+			return adoption.Offer{}, err
 		}
-		for _, guid := range bases.Of(o.Offer, w.s.a.GetLabel().GetDataset()) {
-			if having[zfs.GUID(guid)] = o; bases.IsShared(guid) {
-				shared = append(shared, zfs.GUID(guid))
-			} else {
-				unique = append(unique, zfs.GUID(guid))
+		switch common, err := w.commonWithSource(ctx, stream.Request{Have: adoption.GUIDs(offers[i].Offer), Offer: true}); {
+		case err != nil:
+			return adoption.Offer{}, err
+		case common != 0:
+			return offers[i], nil
+		}
+		offers = slices.Delete(offers, i, i+1)
+	}
+}
+
+// closestOffer returns the index of the offer with the fewest snapshots after one that the source has, or -1.
+func (w *Worker) closestOffer(ctx context.Context, offers []adoption.Offer) (int, error) {
+	type place struct{ offer, later int }
+	places := map[zfs.GUID]place{}
+	for i, o := range offers {
+		for later, guid := range adoption.Bases(o.Offer, w.s.a.GetLabel().GetDataset()) {
+			if known, ok := places[zfs.GUID(guid)]; !ok || later < known.later {
+				places[zfs.GUID(guid)] = place{i, later}
 			}
 		}
 	}
-	for some := range slices.Chunk(append(unique, shared...), stream.MaxHave) {
-		if common, err := w.commonWithSource(ctx, some); common != 0 || err != nil {
-			return having[common], err
+	guids := slices.SortedFunc(maps.Keys(places), func(a, b zfs.GUID) int { return cmp.Or(places[a].later-places[b].later, cmp.Compare(a, b)) })
+	for some := range slices.Chunk(guids, stream.MaxHave) {
+		switch common, err := w.commonWithSource(ctx, stream.Request{Have: some}); {
+		case err != nil:
+			return -1, err
+		case common != 0:
+			return places[common].offer, nil
 		}
 	}
-	return adoption.Offer{}, nil
+	return -1, nil
 }
 
-// commonWithSource returns the first of some snapshots that the source has, or 0. A stream that the source starts is closed
-// unread.
-func (w *Worker) commonWithSource(ctx context.Context, have []zfs.GUID) (zfs.GUID, error) {
+// commonWithSource returns the first of req.Have that the source has, or 0. It fills in the rest of req. A stream that the
+// source starts is closed unread.
+func (w *Worker) commonWithSource(ctx context.Context, req stream.Request) (zfs.GUID, error) {
 	a := w.s.a
+	req.Source, req.Share, req.Replica, req.Epoch = a.GetSource(), a.GetShareId(), a.GetReplicaId(), a.GetEpoch()
+	req.Confidential = w.cfg.PoolEncrypts
 	asked, cancel := context.WithTimeout(ctx, comparePatience)
 	defer cancel()
-	p, err := w.cfg.Source.Pull(asked, stream.Request{
-		Source: a.GetSource(), Share: a.GetShareId(), Replica: a.GetReplicaId(), Epoch: a.GetEpoch(), Have: have,
-		Confidential: w.cfg.PoolEncrypts,
-	})
+	p, err := w.cfg.Source.Pull(asked, req)
 	switch forked, isForked := errors.AsType[*stream.DivergedError](err); {
 	case err == nil:
 		p.Close()
-		return have[0], nil
+		return req.Have[0], nil
 	case isForked: // the later snapshots are put aside afterwards
 		return forked.Common, nil
 	case errors.Is(err, stream.ErrNoCommon):

@@ -223,7 +223,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties, g.NoHolds, g.Confidential = w.past, w.serveProperties, w.l.place != "", w.cfg.PoolEncrypts
-	g.Spare, g.Key = w.pruner.SpareBase, w.keyFor(peerHostID)
+	g.Spare, g.Key, g.PoolHasAny = w.pruner.SpareBase, w.keyFor(peerHostID), w.cfg.Inventory.HasAny
 	g.Verify, g.InPlace, g.Until = w.homeIn("", "").Verify, w.catalog.Replica, zfs.GUID(w.until.Load())
 	if w.l.place != "" && !w.view.own { // another dataset may have the name
 		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)

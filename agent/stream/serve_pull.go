@@ -29,7 +29,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	_ = json.Unmarshal([]byte(r.Header.Get(headerUnfit)), &req.unfit)     // without a valid offer nothing is skipped
 	_ = json.Unmarshal([]byte(r.Header.Get(headerUntil)), &req.until)     // and all is sent
 	_ = json.Unmarshal([]byte(r.Header.Get(headerInquire)), &req.inquire) // and nothing is gone
-	req.runs = r.Header.Get(headerRun) != ""
+	req.runs, req.offer = r.Header.Get(headerRun) != "", r.Header.Get(headerOffer) != ""
 	g, err := s.grant(r, req)
 	if err = cmp.Or(err, g.Refusal); err != nil {
 		s.fail(w, err)
@@ -45,6 +45,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p, src, err := s.prepare(r.Context(), g, req)
+	if forked, ok := errors.AsType[*DivergedError](err); ok && req.offer && g.PoolHasAny != nil {
+		err = cmp.Or(checkOffer(r.Context(), g, req.Have, forked.Common), err)
+	}
 	if errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) {
 		err = s.addLastWrite(r.Context(), w.Header(), g, req, err)
 	}
@@ -65,6 +68,15 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	}
 	req.Plain = req.Plain && !g.Raw && !g.Confidential
 	s.send(w, r, g, req, p, src)
+}
+
+// checkOffer returns ErrNoCommon if another dataset has a snapshot that an offer got after the common one.
+func checkOffer(ctx context.Context, g Grant, offered []zfs.GUID, common zfs.GUID) error {
+	isOfAnother, err := g.PoolHasAny(ctx, offered[:slices.Index(offered, common)])
+	if isOfAnother {
+		return fmt.Errorf("the offer is the copy of another dataset: %w", ErrNoCommon)
+	}
+	return err
 }
 
 // prepare plans a step and starts its stream, which is nil if there is nothing to send. It lists the dataset, because

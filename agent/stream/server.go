@@ -75,6 +75,8 @@ type Grant struct {
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
 	// Spare keeps retention from destroying a snapshot for some minutes, and returns false if it is too late. Optional.
 	Spare func(zfs.GUID) bool
+	// PoolHasAny reports whether any dataset of the pool has one of some snapshots. Optional.
+	PoolHasAny func(context.Context, []zfs.GUID) (bool, error)
 	// Until is the last snapshot to send, or 0 for the newest.
 	Until zfs.GUID
 	// Stopping has the versions that the source knows of while it stops for a promotion, and is otherwise nil. Clients

@@ -45,6 +45,8 @@ const (
 	// headerInquire carries Request.Inquire, and headerGone Step.Gone.
 	headerInquire = "Tarn-Inquire"
 	headerGone    = "Tarn-Gone"
+	// headerOffer carries Request.Offer.
+	headerOffer = "Tarn-Offer"
 	// headerRun says in a pull that its sender takes a run, and in the answer that this is one.
 	headerRun = "Tarn-Run"
 	// headerBlocks carries Grant.Blocks beside a step.
@@ -118,6 +120,7 @@ type pullBody struct {
 	until   zfs.GUID   // from headerUntil
 	inquire []zfs.GUID // from headerInquire
 	runs    bool       // from headerRun
+	offer   bool       // from headerOffer
 }
 
 func decodePull(r io.Reader) (pullBody, error) {

@@ -14,6 +14,8 @@ var expectations = []event{
 	{"expect-members", 0, nil, (*world).expectMembers},
 	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
 	{"expect-offers-taken", 0, nil, (*world).expectOffersTaken},
+	{"offer-sibling", 0, nil, (*world).offerSibling},
+	{"expect-offer-left", 0, nil, (*world).expectOfferLeft},
 	{"expect-denied", 0, nil, (*world).expectDenied},
 	{"expect-copy", 0, nil, (*world).expectCopy},
 	{"expect-given-back", 0, nil, (*world).expectGivenBack},
