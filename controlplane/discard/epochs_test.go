@@ -27,7 +27,11 @@ func TestResumedEpoch(t *testing.T) {
 		"another owner came earlier": {
 			[]*tarnv1.LineageEntry{{OwnerReplicaId: "c", At: at(5)}, first, moved}, 15, nil,
 		},
-		"their owner is the one again": {[]*tarnv1.LineageEntry{first, moved, back}, 30, nil},
+		"their owner went on after a cancellation": {
+			[]*tarnv1.LineageEntry{first, {Epoch: 2, OwnerReplicaId: "a", At: at(12)}, {Epoch: 3, OwnerReplicaId: "b", At: at(20)}}, 15, nil,
+		},
+		"this log has had no later epoch": {[]*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: "b", At: at(10)}}, 30, nil},
+		"their owner is the one again":    {[]*tarnv1.LineageEntry{first, moved, back}, 30, nil},
 	} {
 		f := &tarnv1.Fencing{Lineage: c.surviving, OwnerReplicaId: c.surviving[len(c.surviving)-1].GetOwnerReplicaId()}
 		got := append(resumedEpoch(f, []*tarnv1.LineageEntry{first}, &tarnv1.DiscardedLog{TakenOverAt: at(c.takeover)}), nil)

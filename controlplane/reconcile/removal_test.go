@@ -329,3 +329,12 @@ func TestInheritanceOutlastsTheOldHost(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberWithoutACopyIsNoPartOfIt(t *testing.T) {
+	w := groupWorld(t, "x")
+	r := &round{policy: w.policy, view: w.fsm.View(), obs: w.soft.Snapshot(w.now, w.leases), now: w.now}
+	group, _ := r.view.Share("s")
+	for s := range r.layoutOf(r.facts(group)).parts(&tarnv1.Replica{HostId: "elsewhere"}) {
+		t.Errorf("%s has a part there", s.GetName())
+	}
+}
