@@ -106,7 +106,7 @@ func (b *build) compile(patterns []string) (all []test) {
 		b.t.Log("compiling", dir)
 		binary := filepath.Join(b.dir, fmt.Sprint(i, ".test"))
 		b.output(dir, "go", "test", "-c", "-vet=off", "-overlay", b.overlay(), "-o", binary)
-		for _, name := range b.output(dir, binary, "-test.list", "^(Test|Fuzz|Example)") {
+		for _, name := range b.output(dir, binary, "-test.list", *names) {
 			all = append(all, test{dir: dir, binary: binary, name: name})
 		}
 	}

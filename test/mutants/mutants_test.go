@@ -40,6 +40,7 @@ var (
 	after = flag.Int("after", 0, "how many mutants of that order to leave out first")
 	files = flag.String("files", deciding, "patterns of the files to mutate")
 	tests = flag.String("tests", "./agent/... ./controlplane/... ./raftfsm/... ./test/model/... ./test/sim", "the packages whose tests run")
+	names = flag.String("names", "^(Test|Fuzz|Example)", "a regular expression for the names of those tests")
 )
 
 func TestMutants(t *testing.T) {
