@@ -66,7 +66,6 @@ func (h *Grants) Want(shares []Share) (news bool) {
 		next[s.ReplicaID] = s
 		news = news || h.wanted[s.ReplicaID] != s
 	}
-	news = news || len(h.wanted) == 0 && len(next) > 0
 	h.wanted = next
 	clear(h.targets)
 	for _, s := range next {

@@ -1,8 +1,15 @@
 package lease
 
 import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent/deadman/wire"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -86,6 +93,65 @@ func TestOnlyTheGrantThatWasTakenCanStand(t *testing.T) {
 		answer := &tarnv1.RenewLeaseResponse{Granted: []*tarnv1.LeaseShare{{ReplicaId: c.replica, Epoch: c.epoch, Standing: true}}}
 		if got := g.Stand(answer, Asked{Sent: g.now - c.earlier}); len(got) != c.standing {
 			t.Errorf("%s: %d rights stand", name, len(got))
+		}
+	}
+}
+
+func TestDeadmanMayBeAConnection(t *testing.T) {
+	if _, err := NewDeadman(DeadmanConfig{Connect: func() (wire.Process, net.Conn) { return nil, nil }}); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOnlyALongGapBetweenLooksIsAPause(t *testing.T) {
+	h := NewGrants(margin)
+	for _, look := range []struct{ now, pause time.Duration }{{time.Hour, 0}, {time.Hour + margin, 0}, {2*time.Hour + margin, time.Hour}} {
+		if got := h.Look(look.now); got != look.pause {
+			t.Errorf("at %s: a pause of %s, want %s", look.now, got, look.pause)
+		}
+	}
+}
+
+// scriptedLeader grants all but the share named denied, and forgets its revision when it is asked in short.
+type scriptedLeader struct {
+	denied      string
+	anotherLife bool
+}
+
+func (l scriptedLeader) RenewLease(_ context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
+	granted := slices.DeleteFunc(slices.Clone(req.GetShares()), func(s *tarnv1.LeaseShare) bool { return s.GetReplicaId() == l.denied })
+	return &tarnv1.RenewLeaseResponse{
+		Nonce: req.GetNonce(), Duration: durationpb.New(span), Granted: granted, Revision: []byte("r"), AnotherLife: l.anotherLife,
+	}, nil
+}
+
+func TestResultsOfTwoRenewals(t *testing.T) {
+	both := []Share{share("a", 1), share("b", 1)}
+	for name, c := range map[string]struct {
+		leader scriptedLeader
+		wanted []Share
+		want   string
+	}{
+		"a short one is repeated in full": {scriptedLeader{}, both, "renewed renewed"},
+		"one share is denied":             {scriptedLeader{denied: "b"}, both, "partial partial"},
+		"another life":                    {scriptedLeader{anotherLife: true}, both, "another_life"},
+		"before the first assignments":    {scriptedLeader{anotherLife: true}, nil, ""},
+		"no share":                        {scriptedLeader{}, []Share{}, ""},
+	} {
+		var results []string
+		k, err := NewKeeper(Config{
+			HostID: "h", SessionID: "s", Renewer: c.leader, Every: every, Margin: margin, AnotherLife: func() {},
+			Renewed: func(result string) { results = append(results, result) },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.wanted != nil {
+			k.Want(c.wanted)
+		}
+		err = errors.Join(k.renew(t.Context(), true), k.renew(t.Context(), true))
+		if got := strings.Join(results, " "); got != c.want || err != nil {
+			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
 }

@@ -45,3 +45,9 @@ func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
 		}
 	})
 }
+
+func TestHostWithoutADeadman(t *testing.T) {
+	if l := (&Holder{}); l.DeadmanUp() || l.RunDeadman(t.Context()) != nil {
+		t.Error("one runs")
+	}
+}

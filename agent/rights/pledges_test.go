@@ -77,3 +77,18 @@ func TestSealWaitsForThePledgeAndTheStart(t *testing.T) {
 		}
 	})
 }
+
+func TestPledgesEndOnlyWithTheSeal(t *testing.T) {
+	for name, change := range map[string]func(*pledgingCopy){
+		"":                  func(*pledgingCopy) {},
+		"not sealed yet":    func(c *pledgingCopy) { c.seen.SealAck = nil },
+		"a copy again":      func(c *pledgingCopy) { c.as.Role, c.as.Seal = tarnv1.Role_ROLE_SECONDARY, false },
+		"a longer one runs": func(c *pledgingCopy) { c.last["copy"] = pledge{at: c.started, until: time.Now().Add(time.Hour)} },
+	} {
+		c := newPledgingCopy()
+		c.as.Role, c.as.Seal, c.seen.SealAck, c.started = tarnv1.Role_ROLE_FENCED, true, &tarnv1.DemoteAck{}, time.Now().Add(-time.Hour)
+		if change(c); c.describe(c.as, c.seen).GetEnded() != (name == "") {
+			t.Errorf("%q: wrong report", name)
+		}
+	}
+}
