@@ -2,7 +2,9 @@ package zfs
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"iter"
 	"os"
 	"slices"
 	"strconv"
@@ -41,7 +43,7 @@ func killWriters(ctx context.Context, dataset string) error {
 	if m, ok := detached.Load(dataset); ok && time.Since(m.(detachedMount).at) < detachedFor {
 		names = append(names, m.(detachedMount).device)
 	}
-	if _, _, err := writerHunts.do(ctx, names...); err != nil {
+	if _, errs, err := writerHunts.do(ctx, names...); err != nil || errs[0] != nil {
 		return &Error{Op: "fence", Object: dataset, Class: ErrHung, Text: "the search for programs that write to it has not ended"}
 	}
 	detached.Delete(dataset)
@@ -55,15 +57,24 @@ func devicesOf(datasets []string, table mounts.Table) (devices []string) {
 	return devices
 }
 
-func huntWriters(_ context.Context, names []string) ([]struct{}, []error) {
-	devices := slices.Clone(names) // no dataset has the name of a device
+// huntWriters begins with the known devices, since the search for other namespaces may be slow.
+func huntWriters(ctx context.Context, names []string) ([]struct{}, []error) {
+	err := killWritersOf(ctx, names) // no dataset has the name of a device
+	var further []string
 	if KernelModule() {
 		for _, ns := range otherNamespaces() {
-			devices = append(devices, devicesOf(names, ns.table)...)
+			further = append(further, devicesOf(names, ns.table)...)
 		}
 	}
+	if further = slices.DeleteFunc(further, func(device string) bool { return slices.Contains(names, device) }); len(further) > 0 {
+		err = errors.Join(err, killWritersOf(ctx, further))
+	}
+	return make([]struct{}, len(names)), slices.Repeat([]error{err}, len(names))
+}
+
+func killWritersOf(ctx context.Context, devices []string) error {
 	isFenced := func(device string) bool { return slices.Contains(devices, device) }
-	for pid := range allPids() {
+	return writerSearch.visit(ctx, allPids(), func(pid int) {
 		written := mappedForWriting(contentOf("/proc", strconv.Itoa(pid), "maps"))
 		if !KernelModule() {
 			written = append(written, openForWriting(pid)...)
@@ -71,8 +82,48 @@ func huntWriters(_ context.Context, names []string) ([]struct{}, []error) {
 		if slices.ContainsFunc(written, isFenced) && !isNFSServer(pid) {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
 		}
+	})
+}
+
+// processVisits looks at processes so that one which hangs holds up no other. Reading the maps of a process waits for
+// its lock, which it may hold while a file system does not answer.
+type processVisits struct {
+	pending sync.Map // the pids whose visit has not returned
+}
+
+var writerSearch processVisits
+
+// visitPatience is how long a visit delays the next one.
+const visitPatience = 50 * time.Millisecond
+
+// visit calls look once for each process. It returns an error if a call, also an earlier one, has not returned when ctx ends.
+func (v *processVisits) visit(ctx context.Context, pids iter.Seq[int], look func(pid int)) (err error) {
+	var slow []chan struct{}
+	for pid := range pids {
+		if _, hangs := v.pending.LoadOrStore(pid, true); hangs {
+			err = ErrHung
+			continue
+		}
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			defer v.pending.Delete(pid)
+			look(pid)
+		}()
+		select {
+		case <-done:
+		case <-time.After(visitPatience):
+			slow = append(slow, done)
+		}
 	}
-	return make([]struct{}, len(names)), make([]error, len(names))
+	for _, done := range slow {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return ErrHung
+		}
+	}
+	return err
 }
 
 // isNFSServer reports whether a process is NFS-Ganesha, or tarn with its embedded server. Their clients are cut off instead.
