@@ -173,6 +173,9 @@ func TestOnlyClientsOfAMemberGetAPassage(t *testing.T) {
 			t.Errorf("%s gets the options %q and the path %q", client, options, found)
 		}
 	}
+	if top.Clients = clients; n.table.put(top) != nil || n.pathOf("192.0.2.1", `6 \x`+fsid) != passage {
+		t.Error("a mount of the passage is stale once its client is let in there")
+	}
 }
 
 // The kernel replaces its pipe at each start, and once more for a grace period. Without a reader

@@ -200,7 +200,12 @@ func (n *Nfsd) pathOf(client, fsid string) string {
 	if kind != strconv.Itoa(fsidUUID) && kind != strconv.Itoa(fsidInodeUUID) {
 		return ""
 	}
-	for _, name := range passages(n.table.list(), n.reachedBy(client)) {
+	reached := n.reachedBy(client)
+	names := passages(n.table.list(), reached)
+	for _, e := range reached { // the client may have mounted it when it was a passage
+		names = append(names, e.Name)
+	}
+	for _, name := range names {
 		if strings.HasSuffix(id, passageFSID(name)) {
 			return escapeSpaces(n.where.root() + name)
 		}
