@@ -116,9 +116,13 @@ func (o *exportOrder) teamOf(as *tarnv1.Assignment) *replicate.Team {
 	return team.(*replicate.Team)
 }
 
-// isBlocked reports whether a member keeps failing, or lies in one that does and is not mounted.
+// isBlocked reports whether a member keeps failing, or lies in one that does and is not mounted. One that was
+// renamed only waits for its new name.
 func (o *exportOrder) isBlocked(member *tarnv1.Assignment, outerID string) bool {
 	return slices.ContainsFunc(o.teamOf(member).Blocked(), func(id string) bool {
+		if o.replicas.Report(id).GetMovedTo() != nil {
+			return false
+		}
 		blocked := o.replicas.Assignment(id)
 		between := encloses(o.replicas.Assignment(outerID), blocked) && encloses(blocked, member)
 		return id == member.GetReplicaId() || between && o.replicas.Report(id).GetMountpoint() == ""

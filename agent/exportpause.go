@@ -55,7 +55,7 @@ func (p *exportPauses) serve(ctx context.Context, conn net.Conn) {
 	if json.NewDecoder(io.LimitReader(conn, 4096)).Decode(&req) != nil || conn.SetDeadline(time.Time{}) != nil {
 		return
 	}
-	stages, inShare := p.around(req.Dataset)
+	stages, inShare := p.around(p.replicas.Assignments(), req.Dataset)
 	answer := hostparts.PauseAnswer{InShare: inShare}
 	// A member without clients has an export that keeps those around it out. That ends last, and returns first.
 	for _, ids := range stages {
@@ -74,9 +74,10 @@ func (p *exportPauses) serve(ctx context.Context, conn net.Conn) {
 }
 
 // around returns the active replicas in place whose exports keep a dataset busy: first those with clients, then the others.
+// It adds those through which clients enter them, where a client would find the directory underneath, and keep that.
 // inShare is false if there is none at, below or above it.
-func (p *exportPauses) around(dataset string) (stages [2][]string, inShare bool) {
-	served := slices.DeleteFunc(p.replicas.Assignments(), func(as *tarnv1.Assignment) bool {
+func (p *exportPauses) around(all []*tarnv1.Assignment, dataset string) (stages [2][]string, inShare bool) {
+	served := slices.DeleteFunc(all, func(as *tarnv1.Assignment) bool {
 		return p.layout.Place(as) == "" || as.GetRole() != tarnv1.Role_ROLE_ACTIVE || as.GetBackup() != tarnv1.BackupPart_BACKUP_PART_UNSPECIFIED
 	})
 	isBelow := func(as *tarnv1.Assignment) bool { return strings.HasPrefix(p.layout.Place(as)+"/", dataset+"/") }
@@ -86,9 +87,14 @@ func (p *exportPauses) around(dataset string) (stages [2][]string, inShare bool)
 			trees[cmp.Or(as.GetGroupId(), as.GetShareId())] = true
 		}
 	}
+	below := slices.DeleteFunc(slices.Clone(served), func(as *tarnv1.Assignment) bool { return !isBelow(as) })
+	isEntrance := func(as *tarnv1.Assignment) bool {
+		return slices.ContainsFunc(below, func(inner *tarnv1.Assignment) bool { return encloses(as, inner) })
+	}
 	for _, as := range served {
+		keepsBusy := isBelow(as) || p.wholeTrees && trees[cmp.Or(as.GetGroupId(), as.GetShareId())]
 		switch {
-		case !isBelow(as) && !(p.wholeTrees && trees[cmp.Or(as.GetGroupId(), as.GetShareId())]):
+		case !keepsBusy && !isEntrance(as):
 		case hasClients(as.GetExports()):
 			stages[0] = append(stages[0], as.GetReplicaId())
 		default:
