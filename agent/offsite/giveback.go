@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"tarn/agent/datasethome"
+	"tarn/agent/inventory"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -54,6 +55,17 @@ func (l Local) OfferedFrom(ctx context.Context, top string) ([]zfs.Dataset, erro
 	all = slices.DeleteFunc(all, func(d zfs.Dataset) bool { return !strings.HasPrefix(FormerName(d)+"/", top+"/") })
 	slices.SortFunc(all, func(a, b zfs.Dataset) int { return cmp.Compare(FormerName(a), FormerName(b)) })
 	return all, nil
+}
+
+// OfferedOn is like OfferedFrom for a whole pool, and needs no Roots.
+func (l Local) OfferedOn(ctx context.Context, pool string) ([]zfs.Dataset, error) {
+	all, err := l.Engine.Datasets(ctx, pool)
+	all = slices.DeleteFunc(all, func(d zfs.Dataset) bool {
+		isOffered := path.Base(path.Dir(d.Name)) == inventory.OfferedDir && FormerName(d) != ""
+		return !isOffered && FormerName(d) != d.Name
+	})
+	slices.SortFunc(all, func(a, b zfs.Dataset) int { return cmp.Compare(FormerName(a), FormerName(b)) })
+	return all, err
 }
 
 // GiveBack undoes Take. It can be repeated after an interruption. The offers of 0.9 have no record, and only get their names back.

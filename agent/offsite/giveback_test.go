@@ -52,4 +52,7 @@ func TestOfferedTreeIsGivenBackAsItWas(t *testing.T) {
 	if left, err := l.Offered(ctx); err != nil || len(left) != 1 {
 		t.Errorf("still offered: %v, %v", left, err)
 	}
+	if left, err := (Local{Engine: pool}).OfferedOn(ctx, "tank"); err != nil || len(left) != 1 || FormerName(left[0]) != "tank/pulled-too" {
+		t.Errorf("a host that leaves finds %v, %v", left, err)
+	}
 }

@@ -19,6 +19,7 @@ import (
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/offsite"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -29,6 +30,8 @@ type Departure struct {
 	Datasets []datasethome.Leaving
 	// Aside lists the divergent copies, which are left unchanged.
 	Aside []string
+	// Offers are the offered datasets that no replica has taken, parents first. They get their names back.
+	Offers []zfs.Dataset
 	// Unmounted has, after Run, the errors of the datasets that could not be mounted and are no active replicas.
 	Unmounted []error
 	storage   hostparts.Storage
@@ -45,10 +48,11 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 	d := &Departure{storage: storage, pools: pools}
 	for _, pool := range pools {
 		all, aside, err := datasethome.PlanLeave(ctx, storage, pool)
-		if err != nil {
+		offers, unlisted := offsite.Local{Engine: storage}.OfferedOn(ctx, pool)
+		if err = cmp.Or(err, unlisted); err != nil {
 			return nil, errors.Join(err, storage.Close())
 		}
-		d.Datasets, d.Aside = append(d.Datasets, all...), append(d.Aside, aside...)
+		d.Datasets, d.Aside, d.Offers = append(d.Datasets, all...), append(d.Aside, aside...), append(d.Offers, offers...)
 	}
 	return d, nil
 }
@@ -82,6 +86,9 @@ func (d *Departure) Run(ctx context.Context) (err error) {
 	}
 	d.Unmounted, err = datasethome.GiveBack(ctx, d.storage, slices.Clone(d.Datasets))
 	errs := []error{err}
+	for _, offer := range d.Offers {
+		errs = append(errs, offsite.Local{Engine: d.storage}.GiveBack(ctx, offer))
+	}
 	delete(bases, "")
 	for _, pool := range d.pools {
 		errs = append(errs, d.restoreOthers(ctx, pool))

@@ -14,6 +14,7 @@ import (
 
 	"tarn/agent/conf"
 	"tarn/agent/hostparts"
+	"tarn/agent/offsite"
 	"tarn/agent/rootcmd"
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
@@ -237,6 +238,9 @@ func printDeparture(w io.Writer, d *rootcmd.Departure) {
 		} else {
 			fmt.Fprintf(w, "%s becomes %s again, %s\n", l.Dataset.Name, l.Name, what)
 		}
+	}
+	for _, offer := range d.Offers {
+		fmt.Fprintf(w, "the offer %s becomes %s again, as it was\n", offer.Name, offsite.FormerName(offer))
 	}
 	for _, name := range d.Aside {
 		fmt.Fprintf(w, "%s is a divergent copy, and stays as it is\n", name)
