@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -111,9 +112,18 @@ func (tx *txn) returnSettings(id string, own *tarnv1.OwnSettings) {
 		tx.putReplica(changed)
 	}
 	if len(withheld) > 0 {
-		tx.tell(m, fmt.Sprintf("Member %s lacks these settings that its data had, since they give more than the share above it does: %s. "+
-			"`tarn access allow %s CLIENT` and `tarn share set %[3]s -e KEY=VALUE` give them again.", m.GetName(), someOf(withheld), m.GetId()))
+		tx.tell(m, withheldText(next, own, withheld))
 	}
+}
+
+// withheldText names the recorded settings that a member has not got back, and the commands that give them.
+func withheldText(m *tarnv1.Share, own *tarnv1.OwnSettings, withheld []string) string {
+	text := fmt.Sprintf("Member %s lacks these settings that its data had, since they give more than the share above it does: %s. "+
+		"`tarn access allow %s CLIENT --level LEVEL` and `tarn share set %[3]s -e KEY=VALUE` give them again.", m.GetName(), someOf(withheld), m.GetId())
+	if key := extraspec.InheritRulesKey; m.GetExtraSpecs()[key] == "false" && own.GetSpecs()[key] != "false" {
+		text += fmt.Sprintf(" It inherits no access until you set %s=%s after those.", key, cmp.Or(own.GetSpecs()[key], "true"))
+	}
+	return text
 }
 
 // returnLimits gives the new share of a recovery those recorded extra specs that limit its clients or its members' ones.
