@@ -15,6 +15,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
+	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 	"tarn/internal/config"
@@ -105,6 +106,9 @@ func dialConfigured(a *app) (*client.Client, error) {
 	}
 	if err != nil {
 		return nil, usage("%w", err).next("docs/reference/config.md lists every key")
+	}
+	if path == install.ClientFile || path == install.BackupFile {
+		cfg.Addresses = controlplane.WithMembers(cfg.Addresses, install.NodeDir)
 	}
 	a.Project, a.usualProject = cmp.Or(a.Project, cfg.Project), cfg.Project
 	if cfg.TokenFile != "" {

@@ -173,7 +173,7 @@ func (e *examination) checkLocalNode(ctx context.Context) {
 	cfg, err := controlplane.LoadConfig(install.NodeFile)
 	if cfg = cfg.Defaults(); e.configLoaded(install.NodeFile, err) {
 		e.add(append(install.CheckNode(cfg), checkNodeRuns(ctx, cfg))...)
-		e.addDaemon(cfg.PKIDir, append([]string{cfg.Advertise}, cfg.Join...)...)
+		e.addDaemon(cfg.PKIDir, controlplane.WithMembers(append([]string{cfg.Advertise}, cfg.Join...), cfg.DataDir)...)
 		e.ports = append(e.ports, cfg.Advertise)
 	}
 }
