@@ -2,6 +2,7 @@ package extraspec
 
 import (
 	"maps"
+	"strings"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -16,7 +17,7 @@ func WithHistory(specs map[string]string) map[string]string {
 	switch parsed, _ := parse(specs); { // the API reports a violation
 	case parsed.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:
 		clear(all)
-	case parsed.Backup:
+	case parsed.Backup, strings.EqualFold(specs[SnapshotsKey], "false"):
 		delete(all, RevertKey)
 	}
 	maps.Copy(all, specs)

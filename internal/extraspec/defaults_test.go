@@ -7,11 +7,12 @@ func TestWithHistory(t *testing.T) {
 		specs        map[string]string
 		keep, revert string
 	}{
-		"no copy":  {map[string]string{}, DefaultKeep, "true"},
-		"readable": {map[string]string{ReplicationTypeKey: "readable"}, DefaultKeep, "true"},
-		"own":      {map[string]string{KeepKey: KeepNone, RevertKey: "false"}, KeepNone, "false"},
-		"writable": {map[string]string{ReplicationTypeKey: "writable"}, "", ""},
-		"backup":   {map[string]string{ReplicationTypeKey: "dr", BackupKey: "on"}, DefaultKeep, ""},
+		"no copy":      {map[string]string{}, DefaultKeep, "true"},
+		"readable":     {map[string]string{ReplicationTypeKey: "readable"}, DefaultKeep, "true"},
+		"own":          {map[string]string{KeepKey: KeepNone, RevertKey: "false"}, KeepNone, "false"},
+		"no snapshots": {map[string]string{SnapshotsKey: "False"}, DefaultKeep, ""},
+		"writable":     {map[string]string{ReplicationTypeKey: "writable"}, "", ""},
+		"backup":       {map[string]string{ReplicationTypeKey: "dr", BackupKey: "on"}, DefaultKeep, ""},
 	} {
 		c.specs[ServersKey] = "false"
 		got := WithHistory(c.specs)
