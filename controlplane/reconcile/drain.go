@@ -10,6 +10,7 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
 	"tarn/internal/display"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -222,6 +223,9 @@ func (l *layout) succeed(rep *tarnv1.Replica) step {
 		return step{why: errors.New("has no active replica that is available to copy from")}
 	}
 	w := wish{old: rep, replica: &tarnv1.Replica{SpareFor: rep.GetSpareFor(), Metadata: map[string]string{schedule.ReplacesKey: rep.GetId()}}}
+	if extraspec.AcceptsUnencrypted(rep.GetMetadata()) {
+		w.replica.Metadata[extraspec.UnencryptedKey] = extraspec.UnencryptedValue
+	}
 	if l.goesToTarget(rep) {
 		w.onlyHost = l.targetName(rep)
 	}
