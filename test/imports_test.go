@@ -134,7 +134,7 @@ var arrows = map[string][]string{
 		"agent/adoption", "agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/properties",
 		"agent/replicate", "agent/retention", "agent/stream", "proto/tarn/v1", "zfs",
 	},
-	"agent/datasethome": {"agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "zfs"},
+	"agent/datasethome": {"agent/barrier", "agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "zfs"},
 	"agent/barrier":     {},
 	"agent/inplace":     {"agent/barrier", "agent/binds", "agent/naming", "agent/properties", "zfs"},
 	"agent/binds":       {"zfs"},

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/barrier"
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
@@ -37,7 +38,14 @@ func (h belowBase) GiveBack(ctx context.Context, d zfs.Dataset, name string) (_ 
 // WasMounted reports whether a dataset is to be mounted when it has been given back. ZFS mounts no legacy dataset.
 func WasMounted(d zfs.Dataset) bool {
 	before, _ := OriginalOf(d) // GiveBack reports a damaged mark
-	return before.Mounted && before.Path != "" && inventory.KindOf(d) == ""
+	return before.Mounted && before.Path != "" && inventory.KindOf(d) == "" && !wouldLetAccountsIn(d)
+}
+
+// wouldLetAccountsIn reports whether a copy is unmounted, and lacks the barrier of its source. It keeps canmount=noauto
+// when it is given back.
+func wouldLetAccountsIn(d zfs.Dataset) bool {
+	isUnmountedCopy := !d.Mounted && d.Local(naming.MarkRole) == inventory.RoleReplica
+	return isUnmountedCopy && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.Local(zfs.PropBarrier)))
 }
 
 // Unmark removes tarn's marks from a dataset that has been given back, tarn:replica last.
@@ -82,6 +90,9 @@ func (h belowBase) restoreProperties(ctx context.Context, d zfs.Dataset) error {
 	var staying []string
 	if !adopted || h.Dataset != "" && d.Mounted { // setting or inheriting a mountpoint unmounts the dataset, even if the value stays the same
 		staying = append(staying, zfs.PropMountpoint)
+	}
+	if !h.NoPaths && wouldLetAccountsIn(d) {
+		staying = append(staying, zfs.PropCanMount)
 	}
 	if d.Local(naming.MarkTree) != "" { // see restoreQuotas
 		staying = append(staying, zfs.PropQuota, zfs.PropRefQuota)

@@ -106,7 +106,7 @@ func (s *Store) Do(ctx context.Context, op Op, p Place) error {
 	case op == MakeBase:
 		return s.makeBase(p.Dataset)
 	case op == RaiseBarrier:
-		return s.raiseBarrier(r, p.Properties)
+		return s.raiseBarrier(ctx, r, p.Properties)
 	case r.Kind == Inert && (op == Mount || op == Replay):
 		return refusef("the copy of a backup is never mounted")
 	case r.Tree == "" || r.Dataset == "":

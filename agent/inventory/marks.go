@@ -19,7 +19,8 @@ func UserProperties() []string {
 		naming.MarkReceived, naming.MarkPlace, naming.MarkTree, naming.Exclude, naming.MarkFenced, properties.Mark, naming.MarkEarlier, naming.MarkIgnoreWas, zfs.PropSystemdIgnore,
 		naming.MarkFormer, properties.QuotaMark, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment,
 		naming.MarkSource, naming.MarkInert, naming.MarkKey, naming.MarkStays, naming.MarkOffered, naming.MarkTaken, zfs.PropRecorded, zfs.PropBarrier,
-		naming.MarkBlocks, naming.MarkCompared, naming.MarkSettings, naming.MarkBackupSettings, naming.MarkOfferedWas, naming.MarkFencedAt}
+		naming.MarkBlocks, naming.MarkCompared, naming.MarkSettings, naming.MarkBackupSettings, naming.MarkOfferedWas, naming.MarkFencedAt,
+		properties.LeftQuotaMark}
 }
 
 // Values of tarn:role.

@@ -18,6 +18,10 @@ import (
 // the active replica those that have not been set yet. A value that is in force outranks it.
 const QuotaMark = "tarn:quotas"
 
+// LeftQuotaMark is the user property with the quotas that were in force on a former active replica, until its successor
+// is known to have them.
+const LeftQuotaMark = "tarn:left-quotas"
+
 // NoQuotas is the text of empty Quotas.
 const NoQuotas = "none"
 

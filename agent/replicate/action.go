@@ -26,6 +26,8 @@ const (
 	doSetQuotas       kind = "set quotas"
 	doLiftQuotas      kind = "lift quotas"
 	doMarkQuotas      kind = "record quotas"
+	doForgetQuotas    kind = "forget former quotas"
+	doForgetBarrier   kind = "forget former barrier"
 	doWritable        kind = "set writable"
 	doReadOnly        kind = "set read-only"
 	doMount           kind = "mount"

@@ -36,8 +36,12 @@ func (w *Worker) findBarrier() {
 	w.barrier.Store(found.String())
 }
 
-// sourceBarrier returns the barrier of the active replica, as it was last heard.
-func (s *state) sourceBarrier() barrier.Barrier {
+// wantedBarrier returns the barrier of the active replica, as a copy has last heard it. An active replica goes on wanting
+// the one that it has noted as a copy, until it has matched that.
+func (s *state) wantedBarrier() barrier.Barrier {
+	if !s.following() {
+		return s.notedBarrier()
+	}
 	if heard := s.props.share.Values; heard != nil {
 		return barrier.Parse(heard[zfs.PropBarrier])
 	}
@@ -47,43 +51,73 @@ func (s *state) sourceBarrier() barrier.Barrier {
 	return barrier.Barrier{}
 }
 
-// tooOpen reports whether accounts would reach this secondary that do not reach the active replica.
-func (s *state) tooOpen() bool {
-	return s.following() && s.ownDir() != "" && !s.localAccess && !s.barrier.Matches(s.sourceBarrier())
+// notedBarrier returns the barrier that an active replica has noted as a copy.
+func (s *state) notedBarrier() barrier.Barrier {
+	if s.f.ds == nil || s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE {
+		return barrier.Barrier{}
+	}
+	return barrier.Parse(s.f.ds.Local(zfs.PropBarrier))
 }
 
-// lacksForPromotion is differing, and the barrier of a promotion's target. Until then a copy without one only stays unmounted.
-func (s *state) lacksForPromotion() []string {
-	if s.isTarget() && s.tooOpen() {
-		return append(slices.Clone(s.differing()), "protection by "+s.sourceBarrier().Dir)
+// tooOpen reports whether accounts would reach this replica that the wanted barrier keeps out.
+func (s *state) tooOpen() bool {
+	return s.ownDir() != "" && !s.localAccess && !s.barrier.Matches(s.wantedBarrier())
+}
+
+// lackedBarrier returns ReplicaReport.lacked_barrier.
+func (s *state) lackedBarrier() string {
+	if !s.tooOpen() {
+		return ""
 	}
-	return s.differing()
+	return s.wantedBarrier().Dir
+}
+
+// barrierIsSpent reports whether an active replica needs its note no more. Its own directories count from then on.
+func (s *state) barrierIsSpent() bool { return s.notedBarrier().Dir != "" && !s.tooOpen() }
+
+// publishedBarrier returns the barrier that the copies of an active replica have to match. found is that of its mountpoint.
+func publishedBarrier(own zfs.Properties, found string) string {
+	if noted := own[zfs.PropBarrier]; noted.Source == zfs.SourceLocal && !barrier.Parse(found).Matches(barrier.Parse(noted.Value)) {
+		return noted.Value
+	}
+	return found
+}
+
+// mirrorsBarrier reports whether a copy that inherits its mountpoint lies below a namesake of the closed directory, as
+// usb/ann/docs does for /tank/ann. Any other parent may get children that need no barrier.
+func (s *state) mirrorsBarrier() bool {
+	inherits := s.inPlace() && s.place.path == "" && !s.place.nested && s.kind() == ""
+	parents := strings.Split(path.Dir(s.l.place), "/")[1:]
+	return inherits && !s.localAccess && slices.Contains(parents, path.Base(s.wantedBarrier().Dir))
 }
 
 // raiseBarrier closes the directory that was made for a new copy. Those of older copies may be in use.
 func (w *Worker) raiseBarrier(ctx context.Context) error {
-	if w.findBarrier(); !w.s.tooOpen() {
+	w.findBarrier()
+	if hasPath := w.s.place.path != ""; !(hasPath && w.s.tooOpen()) && !w.s.mirrorsBarrier() {
 		return nil
 	}
 	defer w.findBarrier()
-	return w.cfg.Places.Do(ctx, inplace.RaiseBarrier, inplace.Place{Replica: w.l.replica, Dataset: w.l.place, Properties: w.s.sourceBarrier().Group})
+	return w.cfg.Places.Do(ctx, inplace.RaiseBarrier, inplace.Place{Replica: w.l.replica, Dataset: w.l.place, Properties: w.s.wantedBarrier().Group})
 }
 
 func (w *Worker) barrierReport() *tarnv1.ReplicaError {
 	if !w.s.tooOpen() {
 		return nil
 	}
-	source, dir := w.s.sourceBarrier(), w.s.ownDir()
-	remedy := "move it with `zfs set mountpoint=DIR " + display.ShellWord(w.l.place) + "` below such a directory"
-	if word := display.ShellWord(source.Dir); strings.HasPrefix(dir, source.Dir+"/") {
+	wanted, dir, dataset := w.s.wantedBarrier(), w.s.ownDir(), display.ShellWord(w.l.place)
+	remedy := "move it with `zfs set mountpoint=DIR " + dataset + "` below such a directory"
+	if word := display.ShellWord(wanted.Dir); strings.HasPrefix(dir, wanted.Dir+"/") {
 		remedy = "run `chmod go= " + word + "`"
-		if source.Group != "" {
-			remedy = fmt.Sprintf("run `chgrp %s %s; chmod o= %[2]s`", display.ShellWord(source.Group), word)
+		if wanted.Group != "" {
+			remedy = fmt.Sprintf("run `chgrp %s %s; chmod o= %[2]s`", display.ShellWord(wanted.Group), word)
 		}
 	}
-	return &tarnv1.ReplicaError{
-		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, Retrying: true,
-		Message: fmt.Sprintf("%s keeps accounts away from the active replica, and they would reach this copy at %s, so it is not mounted. "+
-			"On its host, %s, or set local_access = true in agent.toml", source.Dir, dir, remedy),
+	message := fmt.Sprintf("%s keeps accounts away from the active replica, and they would reach this copy at %s, so it is not mounted. "+
+		"On its host, %s, or set local_access = true in agent.toml", wanted.Dir, dir, remedy)
+	if !w.s.following() {
+		message = fmt.Sprintf("%s kept accounts away from the former active replica, and they reach this one at %s. "+
+			"On its host, %s, or let them in with `zfs inherit %s %s`", wanted.Dir, dir, remedy, zfs.PropBarrier, dataset)
 	}
+	return &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, Retrying: true, Message: message}
 }

@@ -10,6 +10,7 @@ import (
 	"tarn/agent/datasethome"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -49,7 +50,11 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 	case doSetQuotas:
 		return w.setQuotas(ctx)
 	case doLiftQuotas:
-		return w.liftQuotas(ctx, *w.s.f.ds, w.s.quotasToLift())
+		return w.liftQuotasOfCopy(ctx)
+	case doForgetQuotas:
+		return w.forget(ctx, properties.LeftQuotaMark)
+	case doForgetBarrier:
+		return w.forget(ctx, zfs.PropBarrier)
 	case doMarkQuotas:
 		return w.markQuotas(ctx, *w.s.f.ds, w.s.quotaMark())
 	case doMount, doUnmount, doWritable, doReadOnly, doMark, doKeepFlags, doResize:
@@ -65,6 +70,12 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		}
 	}
 	return w.transform(ctx, a)
+}
+
+// forget removes a mark.
+func (w *Worker) forget(ctx context.Context, mark string) error {
+	w.s.touched = true
+	return w.cfg.Engine.Inherit(ctx, w.l.dataset(), mark)
 }
 
 // transform performs the actions after which all facts are read again.

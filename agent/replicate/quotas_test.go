@@ -47,6 +47,22 @@ func TestQuotasFollowPromotions(t *testing.T) {
 	c.until("the copy forgets them", b.hasQuotas(none, none))
 }
 
+// Under 0.9 the quotas stayed on the former owner.
+func TestQuotasThatAPromotionHasLeftBehindAreReported(t *testing.T) {
+	c, a, b := treeOn(t, inMemory)
+	c.activate(b, a, 2, c.demote(a, b, 1))
+	c.until("the promotion is complete", func() bool { return inSync(b, a)() && a.peek().Local(properties.LeftQuotaMark) == "" })
+	a.kill()
+	c.must(a.fs.Set(t.Context(), a.dataset(), map[string]string{"refquota": "8192"}))
+	a.want.Lineage = append([]*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: a.replica}}, a.want.GetLineage()...)
+	a.start()
+	c.until("it is told", func() bool { return strings.Contains(a.report().GetError().GetMessage(), "had refquota=8192 while") })
+	b.set(map[string]string{"refquota": "16384"})
+	c.until("a value on the active replica ends that", func() bool {
+		return a.report().GetError() == nil && a.peek().Local(properties.LeftQuotaMark) == ""
+	})
+}
+
 func TestQuotasFollowAFailover(t *testing.T) {
 	const quotas = "quota=3221225472"
 	c, a, b := treeOn(t, inMemory)

@@ -51,7 +51,8 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		Ready: w.ready(), Exports: w.exports.paths, RuleErrors: w.exports.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides), Damaged: w.s.damage != nil,
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use.found,
-		DifferingProperties: w.s.lacksForPromotion(), EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
+		DifferingProperties: w.s.differing(), LackedBarrier: w.s.lackedBarrier(),
+		EarlyPruning: w.upkeep.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
 		CheckedOpId: w.checkedOp(),
 	}
 	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {
@@ -292,7 +293,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	case w.key.file.misfit != nil && w.s.f.ds != nil:
 		return w.keyReport()
 	default:
-		return cmp.Or(w.treeReport(), w.childReport(), w.quotaReport(), w.propertiesReport(), w.barrierReport())
+		return cmp.Or(w.treeReport(), w.childReport(), w.quotaReport(), w.propertiesReport(), w.barrierReport(), w.leftQuotasReport())
 	}
 	code, sentence := explain(of, worst.err)
 	if code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE {

@@ -260,7 +260,8 @@ func (w *Worker) takeListing() {
 // properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
-	if values[zfs.PropBarrier], _ = w.barrier.Load().(string); values[zfs.PropBarrier] == "" {
+	found, _ := w.barrier.Load().(string)
+	if values[zfs.PropBarrier] = publishedBarrier(own, found); values[zfs.PropBarrier] == "" {
 		delete(values, zfs.PropBarrier)
 	}
 	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == inplace.Source {

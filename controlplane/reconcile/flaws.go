@@ -33,6 +33,7 @@ const (
 	flawDamaged
 	flawSuspect
 	flawProperties
+	flawTooOpen
 	flawAhead
 	flawNoStreams
 	flawNoBase
@@ -142,7 +143,8 @@ func (s *shareFacts) reportedFlaws(rep *tarnv1.Replica) flaws {
 		flawNoKey.when(missing && !raftfsm.IsBackup(s.Share)) | flawKeyUnknown.when(needsKey && !missing) |
 		flawNoExport.when(code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED) |
 		flawStorageHangs.when(code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE) |
-		flawProperties.when(len(report.GetDifferingProperties()) > 0) | flawAhead.when(s.rolledBack(rep))
+		flawProperties.when(len(report.GetDifferingProperties()) > 0) | flawTooOpen.when(report.GetLackedBarrier() != "") |
+		flawAhead.when(s.rolledBack(rep))
 }
 
 // copyFlaws compares a secondary with the active replica.

@@ -44,6 +44,7 @@ var flawTexts = map[flaws]flawText{
 	flawNoDeadman:     {why: "the dead-man of the replica's host is not running, so that host gets no lease", remedy: "run `tarn doctor` there"},
 	flawNoExport:      {why: "the NFS server of the replica's host is not running, or cannot export it", remedy: "run `tarn doctor` there"},
 	flawStorageHangs:  {why: "the storage of the replica or of its source does not respond", remedy: "run `tarn doctor` on both hosts"},
+	flawTooOpen:       {why: "local accounts would reach it that do not reach the active replica", remedy: "`tarn status` names the directory to close"},
 	flawNoBase:        {why: "it can receive no increment", remedy: "`tarn status` names the remedy"},
 	flawNoStreams:     {why: "the active replica has got a key of its own, and sends nothing", remedy: "`tarn status` names the remedy"},
 	flawDamaged:       {why: "the replica's pool has found data of it that it cannot read", remedy: "promote another replica, or this one by force"},

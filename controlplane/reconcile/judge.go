@@ -26,7 +26,7 @@ type purpose struct {
 var (
 	forPlanned = purpose{
 		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawNoStreams | flawNoBase |
-			flawUnreachable | flawLacksMember,
+			flawTooOpen | flawUnreachable | flawLacksMember,
 		waits: absent | flawNoData | flawUnproven | flawNotReady,
 	}
 	// forMove is an evacuation, a failback or a drain.
@@ -43,12 +43,13 @@ var (
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
 		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
-		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawUnproven | flawUnreachable | flawNoInstant | flawUnbound | maintenance,
+		avoids: cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawTooOpen | flawUnproven | flawUnreachable |
+			flawNoInstant | flawUnbound | maintenance,
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
 			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound,
-		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawUnproven | flawNoInstant | maintenance,
+		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawTooOpen | flawUnproven | flawNoInstant | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
 	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}
@@ -155,7 +156,7 @@ func (f flaws) reason() tarnv1.RefusalReason {
 		return cause.HostDown
 	case f&flawNoKey != 0:
 		return cause.NeedsKey
-	case f&(unsound|flawFailed|flawProperties|flawAhead|flawNoStreams|flawNoBase|flawStorageHangs) != 0:
+	case f&(unsound|flawFailed|flawProperties|flawTooOpen|flawAhead|flawNoStreams|flawNoBase|flawStorageHangs) != 0:
 		return cause.Failed
 	case f&(cannotServe|maintenance|flawEndsAddress) != 0:
 		return cause.NoPlace

@@ -63,9 +63,13 @@ func (r *round) endRecovery(s *shareFacts) {
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_EndRecovery{EndRecovery: c}})
 }
 
-// recoveredHead returns the newest snapshot of a share that is being recovered if its owner has that, or else 0.
+// recoveredHead returns the newest snapshot of a share that is being recovered if its owner has that, or else 0. It is
+// also 0 while the owner's mount would let accounts in.
 func (s *shareFacts) recoveredHead() uint64 {
 	owner, source := s.report(s.owner()), s.report(s.fencing.GetRecoveringFrom())
+	if owner.GetLackedBarrier() != "" {
+		return 0
+	}
 	for _, said := range []*tarnv1.ReplicaReport{owner, source} {
 		if !said.GetReady() || said.GetObservedEpoch() != s.fencing.GetEpoch() || said.GetHeadGuid() != source.GetHeadGuid() {
 			return 0

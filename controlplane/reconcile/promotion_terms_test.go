@@ -374,3 +374,20 @@ func TestLastContactCountsPledges(t *testing.T) {
 		{"the owner needs none", with(targetIsUnbound), "<0s>"},
 	})
 }
+
+func TestCopyThatLetsAccountsInIsServedOnlyByForce(t *testing.T) {
+	tooOpen := func(sc *scene) { sc.said("b").LackedBarrier = "/tank/ann" }
+	refusal := func(force bool) func(*scene) string {
+		return func(sc *scene) string {
+			why, _ := Judge{sc.round}.Refusal(sc.s.Share, sc.on("b"), force, true)
+			return fmt.Sprintf("%q", why)
+		}
+	}
+	playVariants(t, with(tooOpen), refusal(false), []variant{{"planned", nil, "local accounts"}})
+	playVariants(t, with(tooOpen), refusal(true), []variant{{"forced", nil, `""`}})
+	playVariants(t, with(tooOpen, withFailover, ownerFallsSilent), proposalsOf((*round).failover), []variant{{"a failover", nil, "promote_replica s-c"}})
+	recovering := func(sc *scene) { sc.f.OwnerReplicaId, sc.f.RecoveringFrom = "s-b", "s-c" }
+	playVariants(t, with(recovering), func(sc *scene) string { return fmt.Sprint(sc.s.recoveredHead() != 0) }, []variant{
+		{"a recovery ends", nil, "true"}, {"unless it is too open", with(tooOpen), "false"},
+	})
+}

@@ -24,7 +24,9 @@ func localAccounts(s *site, s1, s2 *server) {
 
 	// tarn does not close a directory that has another use.
 	s2.until("tarn status | grep -F 'chmod go= /tank/bob' && ! mountpoint /tank/bob/mail")
-	s1.refuses("tarn promote mail --to s2 --quiesce-wait-time 20s", "the protection of the active replica")
+	s1.refuses("tarn promote mail --to s2 --dry-run", "local accounts would reach it")
+	s1.refuses("tarn promote mail --to s2", "local accounts would reach it")
+	s.says(s1.sh("tarn promote mail --to s2 --force --reason test --dry-run 2>&1"), "whom /tank/bob keeps out")
 	s1.until("touch /tank/bob/mail/still")
 	s2.sh("chmod go= /tank/bob")
 	s2.until("grep secret /tank/bob/mail/file && tarn check")

@@ -80,6 +80,9 @@ func (s switchover) consequences() (lines []string) {
 	if s.changesPath() {
 		lines = append(lines, "its path changes to the mountpoint of "+command.Printable(datasetOf(s.to)))
 	}
+	if dir := s.to.GetObserved().GetLackedBarrier(); dir != "" {
+		lines = append(lines, "local accounts on "+s.place(s.to)+" get in, whom "+command.Printable(dir)+" keeps out today; `tarn status` says how to prevent that")
+	}
 	if datasetOf(s.owner()) != "" {
 		lines = append(lines, "quotas move with it; what `zfs allow` has given, and settings such as dedup and snapshot_limit, stay on "+s.place(s.owner()))
 	}

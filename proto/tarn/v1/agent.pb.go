@@ -4479,6 +4479,8 @@ type ReplicaReport struct {
 	History       *HistoryExtent `protobuf:"bytes,260,opt,name=history,proto3" json:"history,omitempty"`
 	// See ReplicaObservation.differing_properties.
 	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
+	// See ReplicaObservation.lacked_barrier.
+	LackedBarrier string `protobuf:"bytes,850,opt,name=lacked_barrier,json=lackedBarrier,proto3" json:"lacked_barrier,omitempty"`
 	// Set for some minutes after snapshots were removed early because the pool ran short.
 	EarlyPruning *EarlyPruning `protobuf:"bytes,262,opt,name=early_pruning,json=earlyPruning,proto3" json:"early_pruning,omitempty"`
 	// Set for a replica in a slot of a writable share.
@@ -4803,6 +4805,13 @@ func (x *ReplicaReport) GetDifferingProperties() []string {
 		return x.DifferingProperties
 	}
 	return nil
+}
+
+func (x *ReplicaReport) GetLackedBarrier() string {
+	if x != nil {
+		return x.LackedBarrier
+	}
+	return ""
 }
 
 func (x *ReplicaReport) GetEarlyPruning() *EarlyPruning {
@@ -7416,7 +7425,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12%\n" +
-	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xae\x14\n" +
+	"\x0esnapshot_bytes\x18\x03 \x01(\x03R\rsnapshotBytes\"\xd6\x14\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -7460,7 +7469,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06in_use\x18\xdc\x01 \x01(\v2\x0e.tarn.v1.InUseR\x05inUse\x12&\n" +
 	"\x0eended_standing\x18\xf0\x01 \x01(\x04R\rendedStanding\x121\n" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
-	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12;\n" +
+	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12&\n" +
+	"\x0elacked_barrier\x18\xd2\x06 \x01(\tR\rlackedBarrier\x12;\n" +
 	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\x12.\n" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\x12*\n" +
 	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\x12(\n" +

@@ -5909,6 +5909,9 @@ type ReplicaObservation struct {
 	// ZFS properties that decide who may use the files, and that differ from the active replica's.
 	// While there are any, the replica is neither exported nor in sync.
 	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
+	// The directory that keeps local accounts away from the share's data, if more accounts would reach this replica.
+	// Such a copy is not mounted, and is promoted only by force.
+	LackedBarrier string `protobuf:"bytes,850,opt,name=lacked_barrier,json=lackedBarrier,proto3" json:"lacked_barrier,omitempty"`
 	// The replica's own host sends no reports, so the other fields may be out of date.
 	HostSilent bool `protobuf:"varint,262,opt,name=host_silent,json=hostSilent,proto3" json:"host_silent,omitempty"`
 	// For a copy of a group: the name of the member that is furthest behind. The lag and replica_state
@@ -6090,6 +6093,13 @@ func (x *ReplicaObservation) GetDifferingProperties() []string {
 		return x.DifferingProperties
 	}
 	return nil
+}
+
+func (x *ReplicaObservation) GetLackedBarrier() string {
+	if x != nil {
+		return x.LackedBarrier
+	}
+	return ""
 }
 
 func (x *ReplicaObservation) GetHostSilent() bool {
@@ -13777,7 +13787,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\x96\t\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xbe\t\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -13803,7 +13813,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"waitingFor\x12%\n" +
 	"\x0elag_is_minimum\x18\xbe\x01 \x01(\bR\flagIsMinimum\x121\n" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
-	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12 \n" +
+	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12&\n" +
+	"\x0elacked_barrier\x18\xd2\x06 \x01(\tR\rlackedBarrier\x12 \n" +
 	"\vhost_silent\x18\x86\x02 \x01(\bR\n" +
 	"hostSilent\x12\"\n" +
 	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\x12)\n" +

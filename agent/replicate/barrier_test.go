@@ -1,0 +1,35 @@
+package replicate
+
+import (
+	"testing"
+
+	"tarn/agent/barrier"
+	"tarn/agent/inventory"
+	"tarn/agent/properties"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+func TestPromotedCopyWantsItsBarrierUntilItMatchesIt(t *testing.T) {
+	noted := zfs.Properties{zfs.PropBarrier: {Value: "/tank/ann", Source: zfs.SourceLocal}}
+	for found, lacks := range map[string]string{"": "/tank/ann", "7/usb/ann": "/tank/ann", "/usb/ann": ""} {
+		s := stateFor(tarnv1.Role_ROLE_ACTIVE, 3, inventory.Marks{Role: inventory.RolePrimary}, nil)
+		s.l.place, s.place.found, s.f.ds.User, s.barrier = "usb/ann/docs", "/usb/ann/docs", noted, barrier.Parse(found)
+		if s.lackedBarrier() != lacks || s.barrierIsSpent() != (lacks == "") {
+			t.Errorf("behind %q it lacks %q, and its note is spent: %t", found, s.lackedBarrier(), s.barrierIsSpent())
+		}
+		if told := publishedBarrier(noted, found); barrier.Parse(told).Dir == "" || barrier.Parse(told).Group != "" {
+			t.Errorf("behind %q its copies need only %q", found, told)
+		}
+	}
+}
+
+func TestOnlyANamesakeOfTheBarrierIsClosed(t *testing.T) {
+	for place, want := range map[string]bool{"usb/ann/docs": true, "usb/ann/work/docs": true, "usb/copies/docs": false, "ann/docs": false} {
+		s := stateFor(tarnv1.Role_ROLE_SECONDARY, 3, inventory.Marks{}, nil)
+		s.l.place, s.props.share.Values = place, properties.Values{zfs.PropBarrier: "/tank/ann"}
+		if s.mirrorsBarrier() != want {
+			t.Errorf("%s: %t", place, !want)
+		}
+	}
+}
