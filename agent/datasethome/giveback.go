@@ -42,10 +42,10 @@ func WasMounted(d zfs.Dataset) bool {
 }
 
 // wouldLetAccountsIn reports whether a copy is unmounted, and lacks the barrier of its source. It keeps canmount=noauto
-// when it is given back.
+// when it is given back, and the note of that barrier, which the members of its tree inherit.
 func wouldLetAccountsIn(d zfs.Dataset) bool {
 	isUnmountedCopy := !d.Mounted && d.Local(naming.MarkRole) == inventory.RoleReplica
-	return isUnmountedCopy && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.Local(zfs.PropBarrier)))
+	return isUnmountedCopy && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.User[zfs.PropBarrier].Value))
 }
 
 // Unmark removes tarn's marks from a dataset that has been given back, tarn:replica last.
@@ -53,6 +53,9 @@ func Unmark(ctx context.Context, e Engine, d zfs.Dataset) error {
 	staying := []string{naming.MarkReplica, naming.Exclude, zfs.PropRecorded}
 	if inventory.KindOf(d) == inplace.Source { // it may be excluded from a tree that moves
 		staying = append(staying, zfs.PropSpared, naming.MarkDeferred, naming.MarkSettings)
+	}
+	if wouldLetAccountsIn(d) {
+		staying = append(staying, zfs.PropBarrier)
 	}
 	marks := slices.DeleteFunc(slices.Sorted(maps.Keys(d.User)), func(name string) bool {
 		own := d.User[name].Source == zfs.SourceLocal || d.User[name].Source == zfs.SourceReceived

@@ -51,7 +51,7 @@ func (w *Worker) leftQuotasReport() *tarnv1.ReplicaError {
 	}
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, Retrying: true,
-		Message: fmt.Sprintf("%s had %s while it was active, and the active replica lacks that. Set it there with `zfs set`, "+
+		Message: fmt.Sprintf("%s had %s, and the active replica lacks that. Set it there with `zfs set`, "+
 			"or give it up with `zfs inherit %s %s` on this copy's host", w.l.dataset(), left, properties.LeftQuotaMark, display.ShellWord(w.l.dataset())),
 	}
 }

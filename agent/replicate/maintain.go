@@ -172,8 +172,11 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		!maps.Equal(properties.InForce(d), properties.InForce(*ds)) || properties.Marked(d) != properties.Marked(*ds) ||
 		d.KeyLoaded != ds.KeyLoaded || d.KeyLocation != ds.KeyLocation || inventory.MarksOf(d) != w.s.f.marks ||
 		d.User[naming.MarkKey] != ds.User[naming.MarkKey] || d.EncryptionRoot != ds.EncryptionRoot ||
-		d.Local(naming.MarkTaken) != ds.Local(naming.MarkTaken)
+		slices.ContainsFunc(removableMarks, func(mark string) bool { return d.Local(mark) != ds.Local(mark) })
 }
+
+// removableMarks are those that the manual or a problem tells a person to remove.
+var removableMarks = []string{naming.MarkTaken, properties.LeftQuotaMark, zfs.PropBarrier}
 
 // prune updates the holds and destroys the snapshots that retention does not keep.
 func (w *Worker) prune(ctx context.Context) error {

@@ -1,0 +1,29 @@
+package datasethome
+
+import (
+	"testing"
+
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
+	"tarn/zfs"
+)
+
+func TestCopyThatLacksItsBarrierIsNotMountedWhenGivenBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		barrier zfs.Property
+		mounted bool
+		want    bool
+	}{
+		"an open source":           {},
+		"a closed one":             {barrier: zfs.Property{Value: "/tank/ann", Source: zfs.SourceLocal}, want: true},
+		"a member of its tree":     {barrier: zfs.Property{Value: "/tank/ann", Source: zfs.SourceInherited}, want: true},
+		"a host that lets them in": {barrier: zfs.Property{Value: "/tank/ann", Source: zfs.SourceLocal}, mounted: true},
+	} {
+		d := zfs.Dataset{Mountpoint: "/docs", Mounted: c.mounted, User: map[string]zfs.Property{
+			naming.MarkRole: {Value: inventory.RoleReplica, Source: zfs.SourceLocal}, zfs.PropBarrier: c.barrier,
+		}}
+		if wouldLetAccountsIn(d) != c.want {
+			t.Errorf("%s: %t", name, !c.want)
+		}
+	}
+}
