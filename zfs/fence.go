@@ -46,6 +46,7 @@ func Fence(ctx context.Context, dataset string) error {
 	below := detachAll(ctx, inside, anyMount)
 	inUse, err := detachInTime(ctx, dataset, anyMount)
 	if KernelModule() {
+		go writerHunts.do(ctx, withDevice(dataset)...) //nolint:errcheck // it does not wait for zfs; killWriters has the result
 		err = errors.Join(err, readOnly())
 	} else if inUse != "" {
 		err = errors.Join(err, fenceMark(ctx, dataset, propDetached+"="+inUse))

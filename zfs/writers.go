@@ -39,15 +39,19 @@ const detachedFor = time.Minute
 func killWriters(ctx context.Context, dataset string) error {
 	ctx, cancel := context.WithTimeout(ctx, fenceDeadline)
 	defer cancel()
-	names := []string{dataset}
-	if m, ok := detached.Load(dataset); ok && time.Since(m.(detachedMount).at) < detachedFor {
-		names = append(names, m.(detachedMount).device)
-	}
-	if _, errs, err := writerHunts.do(ctx, names...); err != nil || errs[0] != nil {
+	if _, errs, err := writerHunts.do(ctx, withDevice(dataset)...); err != nil || errs[0] != nil {
 		return &Error{Op: "fence", Object: dataset, Class: ErrHung, Text: "the search for programs that write to it has not ended"}
 	}
 	detached.Delete(dataset)
 	return nil
+}
+
+// withDevice returns the names under which writerHunts looks for a dataset.
+func withDevice(dataset string) []string {
+	if m, ok := detached.Load(dataset); ok && time.Since(m.(detachedMount).at) < detachedFor {
+		return []string{dataset, m.(detachedMount).device}
+	}
+	return []string{dataset}
 }
 
 func devicesOf(datasets []string, table mounts.Table) (devices []string) {
