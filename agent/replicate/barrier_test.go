@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"testing"
+	"time"
 
 	"tarn/agent/barrier"
 	"tarn/agent/inventory"
@@ -30,6 +31,17 @@ func TestOnlyANamesakeOfTheBarrierIsClosed(t *testing.T) {
 		s.l.place, s.props.share.Values = place, properties.Values{zfs.PropBarrier: "/tank/ann"}
 		if s.mirrorsBarrier() != want {
 			t.Errorf("%s: %t", place, !want)
+		}
+	}
+}
+
+func TestRemovalOfAnAdvisedMarkIsNoticed(t *testing.T) {
+	for _, mark := range []string{zfs.PropBarrier, properties.LeftQuotaMark} {
+		marked := zfs.Dataset{User: zfs.Properties{mark: {Value: "x", Source: zfs.SourceLocal}}}
+		w := &Worker{}
+		w.s.f.ds = &marked
+		if w.differs(marked, time.Now()) || !w.differs(zfs.Dataset{}, time.Now()) {
+			t.Error(mark)
 		}
 	}
 }

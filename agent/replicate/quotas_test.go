@@ -56,12 +56,7 @@ func TestQuotasThatAPromotionHasLeftBehindAreReported(t *testing.T) {
 	c.must(a.fs.Set(t.Context(), a.dataset(), map[string]string{"refquota": "8192"}))
 	a.want.Lineage = append([]*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: a.replica}}, a.want.GetLineage()...)
 	a.start()
-	isTold := func() bool { return strings.Contains(a.report().GetError().GetMessage(), "had refquota=8192, and") }
-	c.until("it is told", isTold)
-	c.must(a.fs.Inherit(t.Context(), a.dataset(), properties.LeftQuotaMark))
-	c.until("it can be given up", func() bool { return !isTold() })
-	c.must(a.fs.Set(t.Context(), a.dataset(), map[string]string{"refquota": "8192"}))
-	c.until("it is told again", isTold)
+	c.until("it is told", func() bool { return strings.Contains(a.report().GetError().GetMessage(), "had refquota=8192, and") })
 	b.set(map[string]string{"refquota": "16384"})
 	c.until("a value on the active replica ends that", func() bool {
 		return a.report().GetError() == nil && a.peek().Local(properties.LeftQuotaMark) == ""
