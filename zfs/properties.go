@@ -92,6 +92,13 @@ const PropRecorded = "tarn:recorded"
 // It is replicated, too.
 const PropBarrier = "tarn:barrier"
 
+// PropEnclosure is that note for a directory that the copies have in any case: the agent's base, or a member above. Only a
+// recovery to another place needs it. It is replicated, too.
+const PropEnclosure = "tarn:enclosure"
+
+// copiedMarks are the properties of tarn that are replicated.
+var copiedMarks = []string{PropRecorded, PropBarrier, PropEnclosure}
+
 // recorded are the native properties that PropRecorded may have.
 var recorded = []string{
 	PropMountpoint, PropCanMount, PropReadOnly, PropOverlay, PropSetuid, PropDevices, PropShareNFS, PropShareSMB, PropQuota, PropRefQuota,
@@ -114,7 +121,8 @@ func ClassOf(name string) PropertyClass {
 	if !IsUserProperty(name) {
 		return travelling[name].class
 	}
-	if name != PropRecorded && name != PropBarrier && slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+	steers := slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	if steers && !slices.Contains(copiedMarks, name) {
 		return ClassLocal
 	}
 	return ClassBehaviour

@@ -20,7 +20,7 @@ func UserProperties() []string {
 		naming.MarkFormer, properties.QuotaMark, naming.MarkReason, naming.MarkContainer, naming.MarkDeferred, zfs.PropSpared, naming.MarkMoment,
 		naming.MarkSource, naming.MarkInert, naming.MarkKey, naming.MarkStays, naming.MarkOffered, naming.MarkTaken, zfs.PropRecorded, zfs.PropBarrier,
 		naming.MarkBlocks, naming.MarkCompared, naming.MarkSettings, naming.MarkBackupSettings, naming.MarkOfferedWas, naming.MarkFencedAt,
-		properties.LeftQuotaMark}
+		properties.LeftQuotaMark, zfs.PropEnclosure}
 }
 
 // Values of tarn:role.

@@ -10,6 +10,7 @@ import (
 
 	"tarn/agent/barrier"
 	"tarn/agent/inplace"
+	"tarn/agent/properties"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -18,9 +19,13 @@ import (
 // A directory above the active replica in place may keep accounts out. Its copies learn that with the share's properties,
 // and are mounted only behind such a directory.
 
-// ownDir returns the mountpoint whose barrier counts, or "". The directories above a nested member are copied.
+// needsOwnBarrier reports whether the directories above the dataset are this host's affair. tarn closes the base, those above a
+// nested member are copied, and a backup is not mounted.
+func (s *state) needsOwnBarrier() bool { return s.inPlace() && !s.place.nested && s.kind() == "" }
+
+// ownDir returns the mountpoint whose barrier counts, or "".
 func (s *state) ownDir() string {
-	if !s.inPlace() || s.place.nested || s.kind() != "" {
+	if !s.needsOwnBarrier() {
 		return ""
 	}
 	return cmp.Or(s.place.path, s.place.found)
@@ -28,12 +33,25 @@ func (s *state) ownDir() string {
 
 // findBarrier looks at the directories above the dataset.
 func (w *Worker) findBarrier() {
-	var found barrier.Barrier
-	if dir := w.s.ownDir(); path.IsAbs(dir) && !w.cfg.Lacks.MountProperties {
-		found = barrier.Above(dir)
+	above := func(dir string) barrier.Barrier {
+		if !path.IsAbs(dir) || w.cfg.Lacks.MountProperties {
+			return barrier.Barrier{}
+		}
+		return barrier.Above(dir)
 	}
-	w.s.barrier, w.s.localAccess = found, w.cfg.LocalAccess
-	w.barrier.Store(found.String())
+	w.s.barrier, w.s.localAccess = above(w.s.ownDir()), w.cfg.LocalAccess
+	w.barrier.Store(w.s.barrier.String())
+	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.s.mounted() { // the members above it are mounted, too
+		w.enclosure.Store(above(w.s.enclosedDir()).String())
+	}
+}
+
+// enclosedDir returns the mountpoint whose barrier is zfs.PropEnclosure, or "".
+func (s *state) enclosedDir() string {
+	if s.needsOwnBarrier() || s.kind() != "" {
+		return ""
+	}
+	return s.f.ds.Mountpoint
 }
 
 // wantedBarrier returns the barrier of the active replica, as a copy has last heard it. An active replica goes on wanting
@@ -42,13 +60,14 @@ func (s *state) wantedBarrier() barrier.Barrier {
 	if !s.following() {
 		return s.notedBarrier()
 	}
-	if heard := s.props.share.Values; heard != nil {
-		return barrier.Parse(heard[zfs.PropBarrier])
+	values := s.props.share.Values
+	if values == nil {
+		values = properties.Local(s.props.own)
 	}
-	if noted := s.props.own[zfs.PropBarrier]; noted.Source == zfs.SourceLocal {
-		return barrier.Parse(noted.Value)
+	if s.a.GetRecovering() {
+		return barrier.Parse(cmp.Or(values[zfs.PropEnclosure], values[zfs.PropBarrier]))
 	}
-	return barrier.Barrier{}
+	return barrier.Parse(values[zfs.PropBarrier])
 }
 
 // notedBarrier returns the barrier that an active replica has noted as a copy.
@@ -83,10 +102,24 @@ func publishedBarrier(own zfs.Properties, found string) string {
 	return found
 }
 
+// addBarriers puts the notes for the copies among the share's values. Any goroutine may call it.
+func (w *Worker) addBarriers(values properties.Values, own zfs.Properties) {
+	found, _ := w.barrier.Load().(string)
+	values[zfs.PropBarrier] = publishedBarrier(own, found)
+	if enclosure, seen := w.enclosure.Load().(string); seen { // until then its own note is passed on
+		values[zfs.PropEnclosure] = enclosure
+	}
+	for _, name := range []string{zfs.PropBarrier, zfs.PropEnclosure} {
+		if values[name] == "" {
+			delete(values, name)
+		}
+	}
+}
+
 // mirrorsBarrier reports whether a copy that inherits its mountpoint lies below a namesake of the closed directory, as
 // usb/ann/docs does for /tank/ann. Any other parent may get children that need no barrier.
 func (s *state) mirrorsBarrier() bool {
-	inherits := s.inPlace() && s.place.path == "" && !s.place.nested && s.kind() == ""
+	inherits := s.needsOwnBarrier() && s.place.path == ""
 	parents := strings.Split(path.Dir(s.l.place), "/")[1:]
 	return inherits && !s.localAccess && slices.Contains(parents, path.Base(s.wantedBarrier().Dir))
 }
@@ -101,18 +134,30 @@ func (w *Worker) raiseBarrier(ctx context.Context) error {
 	return w.cfg.Places.Do(ctx, inplace.RaiseBarrier, inplace.Place{Replica: w.l.replica, Dataset: w.l.place, Properties: w.s.wantedBarrier().Group})
 }
 
+// barrierRemedy says how to keep out of the mountpoint dir whom wanted keeps out.
+func barrierRemedy(wanted barrier.Barrier, dir, dataset string) string {
+	group, mode := display.ShellWord(wanted.Group), "750"
+	if wanted.Group == "" {
+		group, mode = "0", "700"
+	}
+	switch closed := display.ShellWord(wanted.Dir); {
+	case !strings.HasPrefix(dir, wanted.Dir+"/"):
+		private := dir + "-private"
+		return fmt.Sprintf("run `install -d -m %s -g %s %s; zfs set mountpoint=%s %s`",
+			mode, group, display.ShellWord(private), display.ShellWord(path.Join(private, path.Base(dir))), dataset)
+	case wanted.Group != "":
+		return fmt.Sprintf("run `chgrp %s %s; chmod o= %[2]s`", group, closed)
+	default:
+		return "run `chmod go= " + closed + "`"
+	}
+}
+
 func (w *Worker) barrierReport() *tarnv1.ReplicaError {
 	if !w.s.tooOpen() {
 		return nil
 	}
 	wanted, dir, dataset := w.s.wantedBarrier(), w.s.ownDir(), display.ShellWord(w.l.place)
-	remedy := "move it with `zfs set mountpoint=DIR " + dataset + "` below such a directory"
-	if word := display.ShellWord(wanted.Dir); strings.HasPrefix(dir, wanted.Dir+"/") {
-		remedy = "run `chmod go= " + word + "`"
-		if wanted.Group != "" {
-			remedy = fmt.Sprintf("run `chgrp %s %s; chmod o= %[2]s`", display.ShellWord(wanted.Group), word)
-		}
-	}
+	remedy := barrierRemedy(wanted, dir, dataset)
 	message := fmt.Sprintf("%s keeps accounts away from the active replica, and they would reach this copy at %s, so it is not mounted. "+
 		"On its host, %s, or set local_access = true in agent.toml", wanted.Dir, dir, remedy)
 	if !w.s.following() {

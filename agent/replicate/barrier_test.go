@@ -45,3 +45,38 @@ func TestRemovalOfAnAdvisedMarkIsNoticed(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyARecoveryWantsTheEnclosure(t *testing.T) {
+	for recovering, lacks := range map[bool]string{true: "/tank/users/ann", false: ""} {
+		s := stateFor(tarnv1.Role_ROLE_SECONDARY, 3, inventory.Marks{}, nil)
+		s.l.place, s.place.found, s.a.Recovering = "tank/mail", "/tank/mail", recovering
+		s.props.share.Values = properties.Values{zfs.PropEnclosure: "/tank/users/ann"}
+		if s.lackedBarrier() != lacks {
+			t.Errorf("in a recovery: %t; it lacks %q", recovering, s.lackedBarrier())
+		}
+		if s.place.nested = true; s.tooOpen() {
+			t.Error("a member inside another one needs a barrier of its own")
+		}
+	}
+}
+
+func TestOwnerKeepsItsEnclosureWhileItIsUnmounted(t *testing.T) {
+	closed := t.TempDir()
+	w := &Worker{s: *stateFor(tarnv1.Role_ROLE_ACTIVE, 3, inventory.Marks{Role: inventory.RolePrimary}, nil)}
+	told := func() string {
+		values := properties.Values{zfs.PropEnclosure: "/noted"}
+		w.findBarrier()
+		w.addBarriers(values, nil)
+		return values[zfs.PropEnclosure]
+	}
+	want := barrier.Above(closed + "/share").String()
+	if w.s.f.ds.Mountpoint, w.s.f.ds.Mounted = closed+"/share", false; told() != "/noted" {
+		t.Errorf("before its mount it tells %q", told())
+	}
+	if w.s.f.ds.Mounted = true; told() != want || want == "" {
+		t.Errorf("it tells %q, want %q", told(), want)
+	}
+	if w.s.f.ds.Mountpoint, w.s.f.ds.Mounted = "/share", false; told() != want {
+		t.Errorf("after its unmount it tells %q", told())
+	}
+}

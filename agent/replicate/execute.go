@@ -193,6 +193,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
 		w.s.foundMount = false
 		w.mountSeen()
+		w.findBarrier()
 		if w.s.remount == remountTried {
 			return w.checkMountWritable(ctx)
 		}

@@ -22,7 +22,7 @@ func TestMarksAreAllListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{properties.Mark, properties.QuotaMark, properties.LeftQuotaMark, zfs.PropOwner, zfs.PropSystemdIgnore, zfs.PropSpared, zfs.PropRecorded, zfs.PropBarrier}
+	want := []string{properties.Mark, properties.QuotaMark, properties.LeftQuotaMark, zfs.PropOwner, zfs.PropSystemdIgnore, zfs.PropSpared, zfs.PropRecorded, zfs.PropBarrier, zfs.PropEnclosure}
 	ast.Inspect(parsed, func(n ast.Node) bool {
 		if literal, ok := n.(*ast.BasicLit); ok {
 			if value, _ := strconv.Unquote(literal.Value); strings.HasPrefix(value, naming.MarkPrefix) && value != naming.MarkPrefix {

@@ -23,7 +23,8 @@ func localAccounts(s *site, s1, s2 *server) {
 	}
 
 	// tarn does not close a directory that has another use.
-	s2.until("tarn status | grep -F 'chmod go= /tank/bob' && ! mountpoint /tank/bob/mail")
+	s2.until("tarn status | grep -F 'chmod go= /tank/bob' && " + unmounted("/tank/bob/mail"))
+	s2.refuses(stranger+"cat /tank/bob/mail/file", "file")
 	s1.refuses("tarn promote mail --to s2 --dry-run", "local accounts would reach it")
 	s1.refuses("tarn promote mail --to s2", "local accounts would reach it")
 	s.says(s1.sh("tarn promote mail --to s2 --force --reason test --dry-run 2>&1"), "whom /tank/bob keeps out")
@@ -33,10 +34,31 @@ func localAccounts(s *site, s1, s2 *server) {
 	s1.sh("tarn promote plans --to s2")
 	s1.until("grep secret /tank/team/plans/file && tarn check")
 
+	// A recovery keeps them out of a share that tarn has created, and of a member below a closed one.
+	s1.sh(`zfs create -p tank/users/eve/keys; echo secret >/tank/users/eve/keys/file; chmod 700 /tank/users/eve
+		tarn replicate -r tank/users --to s2`)
+	s2.until("zfs get -H -o value tarn:enclosure tank/users/eve/keys | grep -x /tank/users/eve")
+	s1.sh("tarn recover web --from s1 --to s2 --timeout 3m")
+	s2.sh("mountpoint /tank/tarn/$(tarn -q replica show web-recovered/s2)")
+	recoversPrivately := func(v *server, copied, name string) {
+		recovery, private := "tarn recover "+copied+" --into tank/"+name, "/tank/"+name+"-private/"+name
+		v.refuses(recovery+" --timeout 10s", "keeps accounts away")
+		v.sh(unmounted("/tank/"+name) + "; tarn status | grep -o 'install -d [^`]*' | head -1 | sh -e; " + recovery + " --timeout 3m")
+		v.sh("mountpoint " + private)
+		v.refuses(stranger+"ls "+private, "Permission denied")
+	}
+	recoversPrivately(s2, "web --from s1", "site")
+	recoversPrivately(s1, "users/eve/keys --from s2", "keys")
+
 	// A directory that is closed later counts too, as does one that an earlier release has left open.
 	s1.sh("chmod 700 /tank")
 	s2.sh("chmod 755 /tank/tarn; systemctl restart tarn-agent")
-	s2.until("tarn status | grep -F 'chmod go= /tank' && ! mountpoint /tank/home && tarn status | grep -F 'chmod 710 /tank/tarn'")
+	s2.until("tarn status | grep -F 'chmod go= /tank' && tarn status | grep -F 'chmod 710 /tank/tarn' && " + unmounted("/tank/home"))
 	s2.sh("sed -i '1i local_access = true' /etc/tarn/agent.toml; systemctl restart tarn-agent")
-	s2.until("mountpoint /tank/home && tarn check")
+	s2.until("! " + unmounted("/tank/home") + " && tarn check")
+}
+
+// unmounted is a command that asks ZFS, since the cover of a mountpoint is a mount, too.
+func unmounted(dir string) string {
+	return "zfs list -H -o mountpoint,mounted | grep -x '" + dir + ".no'"
 }
