@@ -174,8 +174,7 @@ func (h *Grants) end(g grant) {
 // request, for example to another epoch.
 func (h *Grants) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	for _, x := range revoked {
-		s, ok := asked.Shares[x.GetReplicaId()]
-		if g, held := h.byReplica[x.GetReplicaId()]; ok && held && g.share == s {
+		if g, held := h.byReplica[x.GetReplicaId()]; held && g.share == asked.Shares[x.GetReplicaId()] {
 			h.end(g)
 		}
 	}

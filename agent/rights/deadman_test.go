@@ -51,3 +51,22 @@ func TestHostWithoutADeadman(t *testing.T) {
 		t.Error("one runs")
 	}
 }
+
+func TestClassWithoutARunningDeadmanIsNone(t *testing.T) {
+	cfg := Settings{Fence: conf.FenceConfig{Class: conf.ClassWatchdog}}
+	for name, deadman := range map[string]*lease.Deadman{"none is configured": nil, "it is down": {}} {
+		l := &Holder{cfg: cfg, deadman: deadman}
+		class, trouble := l.enforcedBy()
+		if isConfigured := deadman != nil; class != tarnv1.FenceClass_FENCE_CLASS_NONE || (trouble != "") != isConfigured || (l.Class() != class) != isConfigured {
+			t.Errorf("%s: %v of %v: %q", name, class, l.Class(), trouble)
+		}
+	}
+}
+
+func TestWatchdogHasToFireWithinTheWait(t *testing.T) {
+	for grace, isLate := range map[time.Duration]bool{0: false, 9 * time.Second: true, 10 * time.Second: false} {
+		if why := lateWatchdogReason(10*time.Second, grace); (why != "") != isLate {
+			t.Errorf("a wait of %v: %q", grace, why)
+		}
+	}
+}

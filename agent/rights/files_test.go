@@ -1,6 +1,7 @@
 package rights
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -124,5 +125,51 @@ func TestReportDoesNotLookAtRightsThatAreBeingSaved(t *testing.T) {
 	reports := []*tarnv1.ReplicaReport{report}
 	if s.markEnded(reports); reports[0] != report {
 		t.Errorf("the report is %v", reports[0])
+	}
+}
+
+func TestFailedSaveKeepsOnlyAFileThatIsStillTrue(t *testing.T) {
+	saved, standing := &tarnv1.Assignment{ReplicaId: "r"}, lease.Right{Standing: true}
+	standing.ReplicaID = "r"
+	leased, ended := standing, standing
+	leased.Until, ended.Ended = time.Minute, 1
+	for name, c := range map[string]struct {
+		right lease.Right
+		as    *tarnv1.Assignment
+		stays bool
+	}{
+		"a lease is added":       {leased, saved, true},
+		"the assignment changes": {leased, &tarnv1.Assignment{ReplicaId: "r"}, false},
+		"the right changes":      {ended, saved, false},
+	} {
+		s := &savedRights{dir: t.TempDir(), files: map[string]rightFile{"r": {right: standing, as: saved}}}
+		if err := os.Mkdir(filepath.Join(s.dir, "r"), 0o700); err != nil { // no file can replace it
+			t.Fatal(err)
+		}
+		err := s.write(c.right, c.as)
+		if _, stays := s.files["r"]; err == nil || stays != c.stays {
+			t.Errorf("%s: the file stays: %t; %v", name, stays, err)
+		}
+	}
+}
+
+func TestDeadmanInheritsOnlyALeaseThatStillRuns(t *testing.T) {
+	for name, c := range map[string]struct {
+		right lease.Right
+		armed bool
+	}{
+		"running":  {lease.Right{Until: 2 * time.Minute}, true},
+		"standing": {lease.Right{Until: 2 * time.Minute, Standing: true}, false},
+		"ended":    {lease.Right{Until: time.Second, Terms: lease.Terms{Copies: []lease.Copy{{}}}}, false},
+	} {
+		now := func() time.Duration { return time.Minute }
+		keeper, err := lease.NewKeeper(lease.Config{HostID: "h", SessionID: "s", Renewer: renewer{}, Every: time.Second, Margin: time.Second, Clock: now})
+		deadman, _ := lease.NewDeadman(lease.DeadmanConfig{Command: []string{"unused"}, Clock: now})
+		s := &savedRights{dir: t.TempDir(), machine: "one", keeper: keeper, files: map[string]rightFile{}}
+		s.cfg, c.right.ReplicaID = Settings{Clock: now, Pools: []conf.PoolConfig{{Name: "tank"}}}, "r"
+		err = errors.Join(err, s.write(c.right, &tarnv1.Assignment{ReplicaId: "r", Pool: "tank"}))
+		if _, unread := s.load(deadman); err != nil || unread != nil || (len(deadman.Pending()) > 0) != c.armed || deadman.Overdue() {
+			t.Errorf("%s: it guards %v: %v, %v", name, deadman.Pending(), err, unread)
+		}
 	}
 }
