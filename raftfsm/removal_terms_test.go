@@ -182,3 +182,17 @@ func TestOnlyPinsThatHaveEndedGo(t *testing.T) {
 		},
 	}.effects(t, []effect[cmd]{{"two stay", nil, func(sc *scene) bool { r, _ := sc.s.Replica("s-r2"); return len(r.GetPins()) == 2 }}})
 }
+
+func TestOnlyAnUncheckedLossIsStated(t *testing.T) {
+	type cmd = *raftv1.ShareTransition
+	play[cmd]{
+		apply: func(tx *txn, c cmd) *Error { return dropped(tx.stateLoss(c)) },
+		usual: func(sc *scene) cmd {
+			sc.share.UncheckedLosses = []*tarnv1.Loss{{ReplicaId: "s-r2", Report: &tarnv1.LossReport{EpochTo: 2}}}
+			return &raftv1.ShareTransition{Id: "s", StateLossEpoch: 2}
+		},
+	}.variants(t, []variant[cmd]{
+		{"as usual", nil, changesShare},
+		{"one that has been voided meanwhile", func(sc *scene, _ cmd) { sc.share.UncheckedLosses = nil }, "is dropped"},
+	})
+}

@@ -16,8 +16,8 @@ import (
 	"tarn/zfs"
 )
 
-// A directory above the active replica in place may keep accounts out. Its copies learn that with the share's properties,
-// and are mounted only behind such a directory.
+// A directory above the active replica may keep accounts out. Its copies learn that with the share's properties, and are
+// mounted only behind such a directory, also after a promotion.
 
 // needsOwnBarrier reports whether the directories above the dataset are this host's affair. tarn closes the base, those above a
 // nested member are copied, and a backup is not mounted.
@@ -91,6 +91,9 @@ func (s *state) lackedBarrier() string {
 	return s.wantedBarrier().Dir
 }
 
+// awaitsBarrier reports whether a new active replica stays unmounted, since accounts would reach it.
+func (s *state) awaitsBarrier() bool { return s.lease && !s.mounted() && s.tooOpen() }
+
 // barrierIsSpent reports whether an active replica needs its note no more. Its own directories count from then on.
 func (s *state) barrierIsSpent() bool { return s.notedBarrier().Dir != "" && !s.tooOpen() }
 
@@ -161,7 +164,7 @@ func (w *Worker) barrierReport() *tarnv1.ReplicaError {
 	message := fmt.Sprintf("%s keeps accounts away from the active replica, and they would reach this copy at %s, so it is not mounted. "+
 		"On its host, %s, or set local_access = true in agent.toml", wanted.Dir, dir, remedy)
 	if !w.s.following() {
-		message = fmt.Sprintf("%s kept accounts away from the former active replica, and they reach this one at %s. "+
+		message = fmt.Sprintf("%s kept accounts away from the former active replica, and nothing keeps them from this one at %s, so tarn does not mount it. "+
 			"On its host, %s, or let them in with `zfs inherit %s %s`", wanted.Dir, dir, remedy, zfs.PropBarrier, dataset)
 	}
 	return &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, Retrying: true, Message: message}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -78,5 +79,19 @@ func TestOwnerKeepsItsEnclosureWhileItIsUnmounted(t *testing.T) {
 	}
 	if w.s.f.ds.Mountpoint, w.s.f.ds.Mounted = "/share", false; told() != want {
 		t.Errorf("after its unmount it tells %q", told())
+	}
+}
+
+func TestPromotedCopyIsMountedOnlyBehindItsBarrier(t *testing.T) {
+	for found, mounts := range map[string]bool{"": false, "/usb/ann": true} {
+		s := stateFor(tarnv1.Role_ROLE_ACTIVE, 3, inventory.Marks{Role: inventory.RolePrimary, Epoch: 3}, func(s *state) {
+			s.f.ds.User = zfs.Properties{zfs.PropBarrier: {Value: "/tank/ann", Source: zfs.SourceLocal}}
+			s.lease, s.held, s.f.ds.ReadOnly, s.barrier = true, true, false, barrier.Parse(found)
+			placeIt(s)
+		})
+		i := slices.IndexFunc(serveRules(s), func(r rule) bool { return r.when })
+		if got := serveRules(s)[i].act.kind; (got == doMount) != mounts {
+			t.Errorf("behind %q it does %q", found, got)
+		}
 	}
 }

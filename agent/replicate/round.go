@@ -80,6 +80,9 @@ func (w *Worker) round(ctx context.Context) {
 		w.tryKeyFile(ctx)
 		w.watchKey()
 		w.takeListing()
+		if w.s.awaitsBarrier() {
+			w.findBarrier()
+		}
 		w.noteDamage()
 		w.dropOutdatedComparison()
 		w.s.noteWritableMount()
@@ -351,7 +354,7 @@ func fenceName(a *tarnv1.Assignment, k kind, failed bool) string {
 // recordRefusal ends a round's actions: it records the refusal in a, or clears the last one if a is doIdle.
 func (w *Worker) recordRefusal(a action) {
 	if a.kind == doIdle {
-		w.refusal = nil
+		w.refusal, w.stale = nil, w.stale || w.s.awaitsBarrier() // a person may move the mountpoint, or remove the note
 		return
 	}
 	w.refused(a)
@@ -400,7 +403,7 @@ func (w *Worker) dropOldFailures(begun time.Time) {
 // sleepTime returns how long the worker may sleep unless an event wakes it.
 func (w *Worker) sleepTime(now time.Time) time.Duration {
 	wait := min(maintainEvery, w.untilKeyTry(now), cmp.Or(w.s.rest, maintainEvery))
-	if w.obstructed() || w.upkeep.early.untold != nil {
+	if w.obstructed() || w.s.awaitsBarrier() || w.upkeep.early.untold != nil {
 		wait = min(wait, lookAgain)
 	}
 	if w.s.a != nil && w.s.locked() {

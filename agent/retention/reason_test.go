@@ -64,6 +64,15 @@ func TestEachReasonDestroysOnlyItsSnapshots(t *testing.T) {
 	}
 }
 
+func TestAdoptedCopyKeepsOnlyNamedSnapshotsThatAreInTheWay(t *testing.T) {
+	g := Guard{Assignment: &tarnv1.Assignment{Keep: &tarnv1.KeepPolicy{Prefixes: []*tarnv1.KeptPrefix{{Prefix: "before-"}}}}}
+	for name, goes := range map[string]bool{"hourly": true, "before-upgrade": false} {
+		if g.Allows(InTheWay, zfs.Version{Kind: zfs.KindSnapshot, Name: name, CreateTXG: 5}) != goes {
+			t.Errorf("%s goes: %t", name, !goes)
+		}
+	}
+}
+
 // onPool returns five snapshots, a second apart, with the numbers of a pool. gone is the GUID of one that it lacks.
 func onPool(first uint64, gone zfs.GUID) (b inventory.Boundaries) {
 	for i := range uint64(5) {

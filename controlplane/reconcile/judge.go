@@ -48,8 +48,8 @@ var (
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
-			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound,
-		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawTooOpen | flawUnproven | flawNoInstant | maintenance,
+			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound | flawTooOpen,
+		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawUnproven | flawNoInstant | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
 	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}

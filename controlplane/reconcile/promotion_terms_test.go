@@ -112,6 +112,7 @@ func TestTermsOfAPlannedPromotionBeforeTheStop(t *testing.T) {
 	playVariants(t, with(plannedPromotion), proposalsOf((*round).stepPromotion), []variant{
 		{"it has begun", nil, idle},
 		{"the owner has stopped", with(acked("op", finalHead)), "commit_demotion"},
+		{"in another epoch", with(acked("op", finalHead), func(sc *scene) { sc.said("a").DemoteAck.Epoch++ }), idle},
 		{"for another promotion", with(acked("other", finalHead)), idle},
 		{"without a snapshot", with(acked("op", 0)), idle},
 		{"the target is silent", with(targetFallsSilent), "target's host is silent"},
@@ -375,7 +376,7 @@ func TestLastContactCountsPledges(t *testing.T) {
 	})
 }
 
-func TestCopyThatLetsAccountsInIsServedOnlyByForce(t *testing.T) {
+func TestCopyThatLetsAccountsInTakesOverOnlyByForce(t *testing.T) {
 	tooOpen := func(sc *scene) { sc.said("b").LackedBarrier = "/tank/ann" }
 	refusal := func(force bool) func(*scene) string {
 		return func(sc *scene) string {
@@ -385,9 +386,56 @@ func TestCopyThatLetsAccountsInIsServedOnlyByForce(t *testing.T) {
 	}
 	playVariants(t, with(tooOpen), refusal(false), []variant{{"planned", nil, "local accounts"}})
 	playVariants(t, with(tooOpen), refusal(true), []variant{{"forced", nil, `""`}})
-	playVariants(t, with(tooOpen, withFailover, ownerFallsSilent), proposalsOf((*round).failover), []variant{{"a failover", nil, "promote_replica s-c"}})
+	playVariants(t, with(tooOpen, withFailover, ownerFallsSilent), proposalsOf((*round).failover), []variant{
+		{"a failover", nil, "promote_replica s-c"},
+		{"without another copy", with(func(sc *scene) { sc.said("c").HeadGuid = 0 }), "local accounts"},
+	})
+	arrived := func(sc *scene) { sc.said("b").HeadGuid, sc.said("b").CheckedOpId = finalHead, "op" }
+	playVariants(t, with(tooOpen, plannedPromotion, ownerHasStopped, arrived), proposalsOf((*round).stepPromotion), []variant{
+		{"it turns out after the stop", nil, "local accounts"},
+	})
 	recovering := func(sc *scene) { sc.f.OwnerReplicaId, sc.f.RecoveringFrom = "s-b", "s-c" }
 	playVariants(t, with(recovering), func(sc *scene) string { return fmt.Sprint(sc.s.recoveredHead() != 0) }, []variant{
 		{"a recovery ends", nil, "true"}, {"unless it is too open", with(tooOpen), "false"},
+	})
+}
+
+func TestTermsOfAnArrival(t *testing.T) {
+	hasFinal := func(sc *scene) { sc.said("b").HeadGuid, sc.said("b").CheckedOpId = finalHead, "" }
+	playVariants(t, with(plannedPromotion, ownerHasStopped), answerOf((*round).arrived), []variant{
+		{"without the owner", with(hasFinal, ownerFallsSilent), "true"},
+		{"on a host that is silent, too", with(hasFinal, func(sc *scene) { sc.pass("a", "b") }), "false"},
+		{"an empty target before the stop", with(targetHasNoData, func(sc *scene) { sc.f.FinalGuid, sc.said("b").CheckedOpId = 0, "op" }), "false"},
+	})
+	playVariants(t, nil, func(sc *scene) string { return fmt.Sprint(sc.receivesNothing(&tarnv1.Replica{Id: "new"})) }, []variant{{"an unreported copy", nil, "true"}})
+}
+
+func TestOnlyAReplicaThatIsAvailableInBothWaysHasNoFlaw(t *testing.T) {
+	is := func(status, shown tarnv1.Status) []change {
+		return with(func(sc *scene) {
+			sc.on("b").Status, sc.on("b").ManualReset = status, &tarnv1.ManualReset{Status: shown}
+		})
+	}
+	playVariants(t, nil, func(sc *scene) string { return fmt.Sprint(sc.ownFlaws(sc.s, sc.on("b"))&flawUnavailable != 0) }, []variant{
+		{"as usual", nil, "false"},
+		{"reset to error", is(tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_ERROR), "true"},
+		{"a failed one that is reset", is(tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_AVAILABLE), "true"},
+	})
+}
+
+func TestLagAgainstAFormerOwnerCountsFromTheEndOfItsEpoch(t *testing.T) {
+	movedAgo := func(ago ...time.Duration) []change {
+		return with(func(sc *scene) {
+			sc.f.Epoch, sc.f.Lineage = 3, []*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: "s-c"}, {Epoch: 2, OwnerReplicaId: "s-c"}, {Epoch: 3, OwnerReplicaId: "s-a"}}
+			for i, e := range sc.f.Lineage {
+				if ago[i] > 0 {
+					e.At = timestamppb.New(sc.now.Add(-ago[i]))
+				}
+			}
+		})
+	}
+	playVariants(t, nil, func(sc *scene) string { return fmt.Sprint(sc.behindOwner(sc.s, "s-b")) }, []variant{
+		{"the next epoch", movedAgo(9*time.Hour, 2*time.Hour, time.Hour), "2h0m0s true"},
+		{"the first one with a time", movedAgo(9*time.Hour, 0, time.Hour), "1h0m0s true"},
 	})
 }

@@ -14,6 +14,7 @@ const firstRoundTime = 20 * time.Second
 // that the members and their names are those of that instant.
 type instants struct {
 	inSyncSince map[string]time.Time // by replica
+	wasInSync   map[string]bool      // by replica
 	promised    map[string]bool      // by replica
 	cuts        map[string]cut       // by promotion
 	renames     []rename
@@ -29,7 +30,7 @@ type rename struct {
 type cut struct{ kept, lost *version }
 
 func newInstants() instants {
-	return instants{inSyncSince: map[string]time.Time{}, promised: map[string]bool{}, cuts: map[string]cut{}}
+	return instants{inSyncSince: map[string]time.Time{}, wasInSync: map[string]bool{}, promised: map[string]bool{}, cuts: map[string]cut{}}
 }
 
 func (o *oracle) notePromisedCopies() {
@@ -42,7 +43,7 @@ func (o *oracle) notePromisedCopies() {
 			case r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
 				delete(o.instants.inSyncSince, r.GetId())
 			case !noted:
-				o.instants.inSyncSince[r.GetId()] = time.Now()
+				o.instants.inSyncSince[r.GetId()], o.instants.wasInSync[r.GetId()] = time.Now(), true
 			case time.Since(since) > firstRoundTime && !o.instants.promised[r.GetId()]:
 				o.instants.promised[r.GetId()] = o.hasWriteAfter(r, since)
 			}
@@ -89,6 +90,14 @@ func (o *oracle) checkInstant(l *ledger, m mount, present *version, missing []*v
 func (o *oracle) isMendedOffInstant(member *tarnv1.Share) bool {
 	loss := o.shareWith(o.groupOf(member.GetId())).GetFencing().GetLoss()
 	return o.ownerOf(member).GetDamagedGuid() != 0 && slices.Contains(loss.GetMembersOffInstant(), member.GetName())
+}
+
+// isNewOffInstant reports whether the copy of a member was never in sync, unlike that of its group. promotion.md says that
+// such a member "goes on from its newest state, however old that is". To leave it behind would lose more.
+func (o *oracle) isNewOffInstant(member *tarnv1.Share) bool {
+	group := o.shareWith(o.groupOf(member.GetId()))
+	isNew := !o.instants.wasInSync[o.ownerOf(member).GetId()] && o.instants.wasInSync[o.ownerOf(group).GetId()]
+	return isNew && slices.Contains(group.GetFencing().GetLoss().GetMembersOffInstant(), member.GetName())
 }
 
 // checkShape demands that the changes which a person made to a tree after its first lost write are lost, too.

@@ -187,7 +187,7 @@ func (o *oracle) checkNotTooLong(l *ledger, m mount, loss *realLoss) {
 func (o *oracle) checkConsent(m mount, loss *realLoss) {
 	group, _ := o.log.Share(o.groupOf(m.share))
 	said := o.forecasts[group.GetFencing().GetOpId()]
-	if group.GetFencing().GetAutomatic() && !o.isMendedOffInstant(o.shareWith(m.share)) {
+	if member := o.shareWith(m.share); group.GetFencing().GetAutomatic() && !o.isMendedOffInstant(member) && !o.isNewOffInstant(member) {
 		said.longest = new(failoverLimit)
 	}
 	if loss.first.at.Before(said.keptUntil) {

@@ -81,7 +81,7 @@ func (s switchover) consequences() (lines []string) {
 		lines = append(lines, "its path changes to the mountpoint of "+command.Printable(datasetOf(s.to)))
 	}
 	if dir := s.to.GetObserved().GetLackedBarrier(); dir != "" {
-		lines = append(lines, "local accounts on "+s.place(s.to)+" get in, whom "+command.Printable(dir)+" keeps out today; `tarn status` says how to prevent that")
+		lines = append(lines, "it is NOT SERVED while local accounts on "+s.place(s.to)+" would get in, whom "+command.Printable(dir)+" keeps out today; `tarn status` has the remedy")
 	}
 	if datasetOf(s.owner()) != "" {
 		lines = append(lines, "quotas move with it; what `zfs allow` has given, and settings such as dedup and snapshot_limit, stay on "+s.place(s.owner()))
