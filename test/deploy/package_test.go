@@ -174,7 +174,7 @@ func checkUnits(t *testing.T, dir, prefix string) {
 		t.Fatalf("no units in %s", dir)
 	}
 	for _, unit := range units {
-		text := run(t, "cat", unit)
+		text := strings.ReplaceAll(run(t, "cat", unit), "\nExecStart=-", "\nExecStart=") // its failure is ignored
 		program := "\nExecStart=" + prefix + "/bin/tarn "
 		if filepath.Base(unit) == "tarn-mail@.service" {
 			program = "/usr/sbin/sendmail "
