@@ -92,8 +92,8 @@ const PropRecorded = "tarn:recorded"
 // It is replicated, too.
 const PropBarrier = "tarn:barrier"
 
-// PropEnclosure is that note for a directory that the copies have in any case: the agent's base, or a member above. Only a
-// recovery to another place needs it. It is replicated, too.
+// PropEnclosure is the user property in which an active replica notes that directory, also if it is the agent's base or
+// lies in another member. A recovery to another place needs it. It is replicated, too.
 const PropEnclosure = "tarn:enclosure"
 
 // copiedMarks are the properties of tarn that are replicated.

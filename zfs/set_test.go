@@ -96,3 +96,18 @@ func TestConcurrentSetsShareCommands(t *testing.T) {
 	setAll("on", missing)
 	setAll("off", missing)
 }
+
+func TestSharedSetThatHangsHoldsUpNoOther(t *testing.T) {
+	cfg, dir := fake(t, `[ "$*" != "set readonly=on p/stuck" ] || cat $dir/gate`)
+	ok(t, syscall.Mkfifo(dir+"/gate", 0o600))
+	h := openWith(t, cfg)
+	h.TakeTurnsOfSets("p")
+	closed := map[string]string{"t:a": "1", zfs.PropReadOnly: "on"}
+	ended := make(chan error)
+	go func() { ended <- h.Set(t.Context(), "p/stuck", closed) }()
+	gate, err := os.OpenFile(dir+"/gate", os.O_WRONLY, 0) // returns when that command runs
+	ok(t, err)
+	ok(t, h.Set(t.Context(), "p/x", closed))
+	ok(t, gate.Close())
+	ok(t, <-ended)
+}

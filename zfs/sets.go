@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // The members of a tree get their marks and readonly at the same time, and a process for each would keep their clients
@@ -38,44 +39,50 @@ for _, word in ipairs((...)["argv"]) do
 end
 `
 
-// poolSets has the sets of one pool that run alone, and those that wait to run together.
+// poolSets has the sets of one pool. A request is a dataset and its options, joined by NUL bytes.
 type poolSets struct {
-	turns   chan struct{}
-	waiting batcher[struct{}]
+	// turns has an element for each set that runs alone.
+	turns chan struct{}
+	// closing and opening divide the requests with readonly=on and off into parts. Each gets the function that applies its part.
+	closing, opening batcher[func() error]
+	// marking sets the user properties of requests.
+	marking batcher[struct{}]
 }
 
 func (h *Host) setsOf(pool string) *poolSets {
-	fresh := &poolSets{turns: make(chan struct{}, min(kernelAtOnce, setsPerProcessor*runtime.NumCPU()))}
-	fresh.waiting.limit, fresh.waiting.deadline = setLimit, 3*h.deadline
-	fresh.waiting.run = func(ctx context.Context, requests []string) ([]struct{}, []error) {
-		return make([]struct{}, len(requests)), h.setTogether(ctx, requests, cap(fresh.turns))
+	s := &poolSets{turns: make(chan struct{}, min(kernelAtOnce, setsPerProcessor*runtime.NumCPU()))}
+	s.closing = batcher[func() error]{run: h.divider(s, readOnlyOn), limit: setLimit, deadline: h.deadline, gather: s.awaitTurn}
+	s.opening = batcher[func() error]{run: h.divider(s, readOnlyOff), limit: setLimit, deadline: h.deadline, gather: s.awaitTurn}
+	s.marking = batcher[struct{}]{run: h.runSetProgram, limit: setLimit, deadline: 2 * h.deadline}
+	stored, _ := h.sets.LoadOrStore(pool, s)
+	return stored.(*poolSets)
+}
+
+// awaitTurn lets requests gather until a set that runs alone has ended.
+func (s *poolSets) awaitTurn(time.Duration) {
+	select {
+	case s.turns <- struct{}{}:
+		<-s.turns
+	case <-time.After(gatherMost):
 	}
-	sets, _ := h.sets.LoadOrStore(pool, fresh)
-	return sets.(*poolSets)
 }
 
 // setAtOnce applies name=value options on a version that takes several.
 func (h *Host) setAtOnce(ctx context.Context, name string, options []string) error {
-	alone := func() error {
-		_, err := h.run(ctx, "set", name, slices.Concat([]string{"set"}, mountOptionsLast(options), []string{name})...)
-		return err
+	if h.build.number >= programsSince && !slices.ContainsFunc(options, needsOwnSet) && ctx.Err() == nil {
+		sets := h.setsOf(poolOf(name))
+		select {
+		case sets.turns <- struct{}{}:
+			defer func() { <-sets.turns }()
+		default:
+			// A caller that gave up could be overtaken by its own change.
+			if sets.share(context.WithoutCancel(ctx), name, options) == nil { // a failure may be that of another dataset
+				return nil
+			}
+		}
 	}
-	if h.build.number < programsSince || slices.ContainsFunc(options, needsOwnSet) || ctx.Err() != nil {
-		return alone()
-	}
-	sets := h.setsOf(poolOf(name))
-	select {
-	case sets.turns <- struct{}{}:
-		defer func() { <-sets.turns }()
-		return alone()
-	default:
-	}
-	// A caller that gave up could be overtaken by its own change.
-	_, errs, _ := sets.waiting.do(context.WithoutCancel(ctx), strings.Join(append([]string{name}, options...), "\x00"))
-	if errs[0] == nil || errors.Is(errs[0], ErrHung) {
-		return errs[0]
-	}
-	return alone() // the failure may be that of another dataset
+	_, err := h.run(ctx, "set", name, slices.Concat([]string{"set"}, mountOptionsLast(options), []string{name})...)
+	return err
 }
 
 func needsOwnSet(option string) bool {
@@ -88,60 +95,65 @@ const (
 	readOnlyOff = PropReadOnly + "=off"
 )
 
-// sharedSet is one request of a batch. After an error it takes no further step.
-type sharedSet struct {
-	dataset string
-	options []string
-	err     error
+func (s *poolSets) share(ctx context.Context, name string, options []string) error {
+	request := strings.Join(append([]string{name}, options...), "\x00")
+	parts := &s.closing
+	if slices.Contains(options, readOnlyOff) {
+		parts = &s.opening
+	} else if !slices.Contains(options, readOnlyOn) {
+		return s.mark(ctx, request)
+	}
+	apply, _, _ := parts.do(ctx, request) // only the end of ctx would be an error
+	return apply[0]()
 }
 
-// setTogether applies requests of setAtOnce in the order that Set promises, with so many processes at once.
-func (h *Host) setTogether(ctx context.Context, requests []string, processes int) (errs []error) {
-	var all []*sharedSet
+func (s *poolSets) mark(ctx context.Context, requests ...string) error {
+	_, errs, _ := s.marking.do(ctx, requests...)
+	return errors.Join(errs...)
+}
+
+// divider returns the run of a batcher for the requests with one value of readonly. The parts do not wait for each other,
+// since the remount of one dataset may hang.
+func (h *Host) divider(s *poolSets, option string) func(context.Context, []string) ([]func() error, []error) {
+	return func(ctx context.Context, requests []string) (all []func() error, _ []error) {
+		for part := range slices.Chunk(requests, min(longestSet, 1+(len(requests)-1)/cap(s.turns))) {
+			apply := sync.OnceValue(func() error { return h.setPart(context.WithoutCancel(ctx), s, option, part) })
+			all = append(all, slices.Repeat([]func() error{apply}, len(part))...)
+		}
+		return all, make([]error, len(requests))
+	}
+}
+
+// setPart applies some requests in the order that Set promises.
+func (h *Host) setPart(ctx context.Context, s *poolSets, option string, requests []string) error {
+	args := []string{"set", option}
 	for _, request := range requests {
-		words := strings.Split(request, "\x00")
-		all = append(all, &sharedSet{dataset: words[0], options: words[1:]})
+		dataset, _, _ := strings.Cut(request, "\x00")
+		args = append(args, dataset)
 	}
-	h.setOnEach(ctx, all, readOnlyOn, processes)
-	h.setUserProperties(ctx, all)
-	h.setOnEach(ctx, all, readOnlyOff, processes)
-	for _, s := range all {
-		errs = append(errs, s.err)
-	}
-	return errs
-}
-
-// setOnEach sets one native option for the requests that have it.
-func (h *Host) setOnEach(ctx context.Context, all []*sharedSet, option string, processes int) {
-	due := slices.DeleteFunc(slices.Clone(all), func(s *sharedSet) bool { return s.err != nil || !slices.Contains(s.options, option) })
-	var running sync.WaitGroup
-	for part := range slices.Chunk(due, min(longestSet, 1+max(0, len(due)-1)/processes)) {
-		args := []string{"set", option}
-		for _, s := range part {
-			args = append(args, s.dataset)
-		}
-		running.Go(func() { h.runFor(ctx, part, args) })
-	}
-	running.Wait()
-}
-
-func (h *Host) setUserProperties(ctx context.Context, all []*sharedSet) {
-	var due []*sharedSet
-	args := []string{"program", poolOf(all[0].dataset), "-"}
-	for _, s := range all {
-		marks := slices.DeleteFunc(slices.Clone(s.options), func(option string) bool { return option == readOnlyOn || option == readOnlyOff })
-		if s.err == nil && len(marks) > 0 {
-			due, args = append(due, s), append(append(args, s.dataset), marks...)
+	if option == readOnlyOff {
+		if err := s.mark(ctx, requests...); err != nil {
+			return err
 		}
 	}
-	if len(due) > 0 {
-		h.runFor(ctx, due, args)
+	if _, err := h.output(ctx, invocation{op: "set", object: args[2], args: args}); err != nil || option == readOnlyOff {
+		return err
 	}
+	return s.mark(ctx, requests...)
 }
 
-func (h *Host) runFor(ctx context.Context, some []*sharedSet, args []string) {
-	_, err := h.output(ctx, invocation{op: "set", object: some[0].dataset, args: args})
-	for _, s := range some {
-		s.err = err
+// runSetProgram sets the user properties of requests, in one transaction group.
+func (h *Host) runSetProgram(ctx context.Context, requests []string) (_ []struct{}, errs []error) {
+	var words []string
+	for _, request := range requests {
+		own := slices.DeleteFunc(strings.Split(request, "\x00"), func(word string) bool { return word == readOnlyOn || word == readOnlyOff })
+		if len(own) > 1 {
+			words = append(words, own...)
+		}
 	}
+	var err error
+	if len(words) > 0 {
+		_, err = h.output(ctx, invocation{op: "set", object: words[0], args: append([]string{"program", poolOf(words[0]), "-"}, words...)})
+	}
+	return make([]struct{}, len(requests)), slices.Repeat([]error{err}, len(requests))
 }

@@ -41,11 +41,14 @@ func WasMounted(d zfs.Dataset) bool {
 	return before.Mounted && before.Path != "" && inventory.KindOf(d) == "" && !wouldLetAccountsIn(d)
 }
 
-// wouldLetAccountsIn reports whether a copy is unmounted, and lacks the barrier of its source. It keeps canmount=noauto
-// when it is given back, and the note of that barrier, which the members of its tree inherit.
+// wouldLetAccountsIn reports whether a dataset is unmounted, and lacks the barrier that it has noted. It keeps
+// canmount=noauto when it is given back, and that note, which the members of its tree inherit.
 func wouldLetAccountsIn(d zfs.Dataset) bool {
-	isUnmountedCopy := !d.Mounted && d.Local(naming.MarkRole) == inventory.RoleReplica
-	return isUnmountedCopy && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.User[zfs.PropBarrier].Value))
+	wanted := d.User[zfs.PropBarrier].Value
+	if isSingleCopy := inventory.IsSecondary(d) && inventory.TreeOf(d) == ""; isSingleCopy && d.Local(naming.MarkPlace) != "" {
+		wanted = cmp.Or(wanted, d.Local(zfs.PropEnclosure)) // it may be a recovery that waits
+	}
+	return !d.Mounted && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(wanted))
 }
 
 // Unmark removes tarn's marks from a dataset that has been given back, tarn:replica last.

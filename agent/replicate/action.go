@@ -28,6 +28,7 @@ const (
 	doMarkQuotas      kind = "record quotas"
 	doForgetQuotas    kind = "forget former quotas"
 	doForgetBarrier   kind = "forget former barrier"
+	doNoteEnclosure   kind = "note closed directory"
 	doWritable        kind = "set writable"
 	doReadOnly        kind = "set read-only"
 	doMount           kind = "mount"

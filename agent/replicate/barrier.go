@@ -39,19 +39,30 @@ func (w *Worker) findBarrier() {
 		}
 		return barrier.Above(dir)
 	}
-	w.s.barrier, w.s.localAccess = above(w.s.ownDir()), w.cfg.LocalAccess
+	w.s.barrier, w.s.localAccess, w.s.enclosure = above(w.s.ownDir()), w.cfg.LocalAccess, nil
 	w.barrier.Store(w.s.barrier.String())
-	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.s.mounted() { // the members above it are mounted, too
-		w.enclosure.Store(above(w.s.enclosedDir()).String())
+	if w.s.mounted() && w.s.kind() == "" { // the members above it are mounted, too
+		w.s.enclosure = new(above(w.s.f.ds.Mountpoint))
 	}
 }
 
-// enclosedDir returns the mountpoint whose barrier is zfs.PropEnclosure, or "".
-func (s *state) enclosedDir() string {
-	if s.needsOwnBarrier() || s.kind() != "" {
-		return ""
+// enclosureDue reports whether zfs.PropEnclosure is outdated. An inherited value counts, unless it is wrong and can be overridden.
+func (s *state) enclosureDue() bool {
+	switch {
+	case s.enclosure == nil:
+		return false
+	case s.enclosure.Dir == "":
+		return s.f.ds.Local(zfs.PropEnclosure) != ""
 	}
-	return s.f.ds.Mountpoint
+	return s.f.ds.User[zfs.PropEnclosure].Value != s.enclosure.String()
+}
+
+func (w *Worker) noteEnclosure(ctx context.Context) error {
+	if w.s.enclosure.Dir == "" {
+		return w.forget(ctx, zfs.PropEnclosure)
+	}
+	w.s.touched = true
+	return w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{zfs.PropEnclosure: w.s.enclosure.String()})
 }
 
 // wantedBarrier returns the barrier of the active replica, as a copy has last heard it. An active replica goes on wanting
@@ -95,7 +106,10 @@ func (s *state) lackedBarrier() string {
 func (s *state) awaitsBarrier() bool { return s.lease && !s.mounted() && s.tooOpen() }
 
 // barrierIsSpent reports whether an active replica needs its note no more. Its own directories count from then on.
-func (s *state) barrierIsSpent() bool { return s.notedBarrier().Dir != "" && !s.tooOpen() }
+func (s *state) barrierIsSpent() bool {
+	wasAdoptedInUse := s.mounted() && len(s.f.received) == 0 // a person has mounted it since it was given back
+	return s.notedBarrier().Dir != "" && (!s.tooOpen() || wasAdoptedInUse)
+}
 
 // publishedBarrier returns the barrier that the copies of an active replica have to match. found is that of its mountpoint.
 func publishedBarrier(own zfs.Properties, found string) string {
@@ -103,20 +117,6 @@ func publishedBarrier(own zfs.Properties, found string) string {
 		return noted.Value
 	}
 	return found
-}
-
-// addBarriers puts the notes for the copies among the share's values. Any goroutine may call it.
-func (w *Worker) addBarriers(values properties.Values, own zfs.Properties) {
-	found, _ := w.barrier.Load().(string)
-	values[zfs.PropBarrier] = publishedBarrier(own, found)
-	if enclosure, seen := w.enclosure.Load().(string); seen { // until then its own note is passed on
-		values[zfs.PropEnclosure] = enclosure
-	}
-	for _, name := range []string{zfs.PropBarrier, zfs.PropEnclosure} {
-		if values[name] == "" {
-			delete(values, name)
-		}
-	}
 }
 
 // mirrorsBarrier reports whether a copy that inherits its mountpoint lies below a namesake of the closed directory, as

@@ -8,6 +8,7 @@ import (
 	"tarn/agent/barrier"
 	"tarn/agent/inventory"
 	"tarn/agent/properties"
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -61,25 +62,41 @@ func TestOnlyARecoveryWantsTheEnclosure(t *testing.T) {
 	}
 }
 
-func TestOwnerKeepsItsEnclosureWhileItIsUnmounted(t *testing.T) {
-	closed := t.TempDir()
-	w := &Worker{s: *stateFor(tarnv1.Role_ROLE_ACTIVE, 3, inventory.Marks{Role: inventory.RolePrimary}, nil)}
-	told := func() string {
-		values := properties.Values{zfs.PropEnclosure: "/noted"}
-		w.findBarrier()
-		w.addBarriers(values, nil)
-		return values[zfs.PropEnclosure]
+func TestOwnerNotesItsEnclosureWhileItIsMounted(t *testing.T) {
+	dir := t.TempDir() + "/share"
+	closed := barrier.Above(dir).String()
+	for name, c := range map[string]struct {
+		dir     string
+		mounted bool
+		noted   zfs.Property
+		due     bool
+	}{
+		"a closed way":         {dir, true, zfs.Property{}, true},
+		"it is noted":          {dir, true, zfs.Property{Value: closed, Source: zfs.SourceLocal}, false},
+		"by the member above":  {dir, true, zfs.Property{Value: closed, Source: zfs.SourceInherited}, false},
+		"it has been opened":   {"/share", true, zfs.Property{Value: closed, Source: zfs.SourceLocal}, true},
+		"it cannot be seen":    {"/share", false, zfs.Property{Value: closed, Source: zfs.SourceLocal}, false},
+		"the parent's is left": {"/share", true, zfs.Property{Value: closed, Source: zfs.SourceInherited}, false},
+	} {
+		w := &Worker{s: *stateFor(tarnv1.Role_ROLE_ACTIVE, 3, inventory.Marks{Role: inventory.RolePrimary}, nil)}
+		w.s.f.ds = &zfs.Dataset{Mountpoint: c.dir, Mounted: c.mounted, User: zfs.Properties{zfs.PropEnclosure: c.noted}}
+		if w.findBarrier(); w.s.enclosureDue() != c.due {
+			t.Errorf("%s: it is due: %t", name, !c.due)
+		}
 	}
-	want := barrier.Above(closed + "/share").String()
-	if w.s.f.ds.Mountpoint, w.s.f.ds.Mounted = closed+"/share", false; told() != "/noted" {
-		t.Errorf("before its mount it tells %q", told())
+}
+
+func TestNoteOfADatasetThatWasAdoptedInUseStopsNothing(t *testing.T) {
+	usual := func(s *state) {
+		asOwner(s)
+		s.f.ds.Mounted, s.f.ds.User = true, zfs.Properties{zfs.PropBarrier: {Value: "/tank/ann", Source: zfs.SourceLocal}}
+		placeIt(s)
 	}
-	if w.s.f.ds.Mounted = true; told() != want || want == "" {
-		t.Errorf("it tells %q, want %q", told(), want)
-	}
-	if w.s.f.ds.Mountpoint, w.s.f.ds.Mounted = "/share", false; told() != want {
-		t.Errorf("after its unmount it tells %q", told())
-	}
+	checkTerms(t, usual, (*state).barrierIsSpent, []term{
+		{"it was mounted", nil, true},
+		{"it was not", func(s *state) { s.f.ds.Mounted = false }, false},
+		{"it was promoted", func(s *state) { s.f.received = retention.Always.End(1) }, false},
+	})
 }
 
 func TestPromotedCopyIsMountedOnlyBehindItsBarrier(t *testing.T) {

@@ -55,6 +55,8 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.forget(ctx, properties.LeftQuotaMark)
 	case doForgetBarrier:
 		return w.forget(ctx, zfs.PropBarrier)
+	case doNoteEnclosure:
+		return w.noteEnclosure(ctx)
 	case doMarkQuotas:
 		return w.markQuotas(ctx, *w.s.f.ds, w.s.quotaMark())
 	case doMount, doUnmount, doWritable, doReadOnly, doMark, doKeepFlags, doResize:

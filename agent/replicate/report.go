@@ -266,6 +266,9 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	if !w.s.baselessSince.IsZero() {
 		return w.baselessReport()
 	}
+	if w.s.awaitsBarrier() || w.s.a.GetRecovering() && w.s.tooOpen() { // it is why the share is not served
+		return w.barrierReport()
+	}
 	if doubt := w.doubtReport(); doubt != nil {
 		return doubt
 	}

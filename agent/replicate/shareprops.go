@@ -260,7 +260,10 @@ func (w *Worker) takeListing() {
 // properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
-	w.addBarriers(values, own)
+	found, _ := w.barrier.Load().(string)
+	if values[zfs.PropBarrier] = publishedBarrier(own, found); values[zfs.PropBarrier] == "" {
+		delete(values, zfs.PropBarrier)
+	}
 	if delete(values, zfs.PropRecorded); inventory.AssignedKind(w.newestAssignment()) == inplace.Source {
 		values[zfs.PropRecorded] = properties.Record(w.l.dataset(), own)
 	}

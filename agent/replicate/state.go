@@ -81,9 +81,11 @@ type state struct {
 	// barrier keeps accounts away from the dataset, unless localAccess says that they may pass.
 	barrier     barrier.Barrier
 	localAccess bool
-	target      target
-	tail        tail
-	source      sourceChecks
+	// enclosure is the barrier of the mounted dataset, wherever that lies. It is nil if that is unknown.
+	enclosure *barrier.Barrier
+	target    target
+	tail      tail
+	source    sourceChecks
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
 	// asideDamage is the damage of the dataset that was last put aside, which is reported under its old name for a while.

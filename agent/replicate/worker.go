@@ -45,8 +45,8 @@ type Worker struct {
 	unbound atomic.Bool
 	// shedding lets retention give up the snapshot that is being compared.
 	shedding atomic.Bool
-	// barrier is the text of state.barrier, and enclosure that of zfs.PropEnclosure, for the requests of secondaries.
-	barrier, enclosure atomic.Value
+	// barrier is the text of state.barrier, for the requests of secondaries.
+	barrier atomic.Value
 
 	mu        sync.Mutex
 	assigned  *tarnv1.Assignment

@@ -68,8 +68,6 @@ func (r *planner) placeFresh(item *Item) {
 	}
 	if item.Dataset = cmp.Or(r.Request.GetInto(), item.pool+"/"+name); r.Request.GetInto() != "" {
 		name = path.Base(r.Request.GetInto())
-	} else if item.wasBelowBase() { // local accounts would reach it elsewhere
-		item.Dataset = ""
 	}
 	item.Name, item.ShareId, item.Kind = name, r.freshID(item, c), tarnv1.RecoveryKind_RECOVERY_KIND_NEW
 	if item.share, _ = r.View.Share(item.GetShareId()); item.share != nil {
@@ -81,17 +79,11 @@ func (r *planner) placeFresh(item *Item) {
 	if other := r.shareAt(item.GetDataset()); item.share == nil && other != nil || item.share != nil && r.isOutdated(item) {
 		other = cmp.Or(item.share, other)
 		item.Obstacle = fmt.Sprintf("%s on %s is the share %s of %s, and may have other data than those asked for (%s); name another dataset with --into",
-			cmp.Or(item.GetDataset(), name), r.To.GetName(), other.GetName(), stamp(other.GetCreatedAt()), cmp.Or(other.GetDescription(), "its origin is unknown"))
+			item.GetDataset(), r.To.GetName(), other.GetName(), stamp(other.GetCreatedAt()), cmp.Or(other.GetDescription(), "its origin is unknown"))
 	} else if item.share == nil && r.To == r.From && item.pool == poolOfCopy(c) {
 		item.Obstacle = "the copy is on that pool already; name another with --to HOST#POOL (`tarn setup --pool` adds one), " +
 			"or get files from it there with `tarn file restore PATH --to DIRECTORY`"
 	}
-}
-
-// wasBelowBase reports whether an item is a single share that had no dataset of a readable name.
-func (item *Item) wasBelowBase() bool {
-	label := item.Root().GetLabel()
-	return label != nil && !label.GetInPlace() && label.GetTree() == nil && !item.IsBackup()
 }
 
 // hasBegun reports whether the cluster has the new share of one of an item's copies.
@@ -111,7 +103,7 @@ func (r *planner) isOutdated(item *Item) bool {
 // shareAt returns the share that has a dataset of the receiving host, or nil.
 func (r *planner) shareAt(dataset string) *tarnv1.Share {
 	for rep := range r.View.ReplicasOnHost(r.To.GetId()) {
-		if dataset != "" && raftfsm.TreeRoot(rep) == dataset {
+		if raftfsm.TreeRoot(rep) == dataset {
 			s, _ := r.View.Share(rep.GetShareId())
 			return s
 		}
@@ -121,7 +113,7 @@ func (r *planner) shareAt(dataset string) *tarnv1.Share {
 
 // freshID returns the id of the new share of a copy. That of an item's root depends on all that is asked for.
 func (r *planner) freshID(item *Item, c *tarnv1.StoredCopy) string {
-	key := fmt.Append(nil, c.GetGuid(), " ", r.To.GetId(), " ", cmp.Or(item.GetDataset(), item.pool))
+	key := fmt.Append(nil, c.GetGuid(), " ", r.To.GetId(), " ", item.GetDataset())
 	if c == item.Root() && r.Request.GetAlone() {
 		key = append(key, " alone"...)
 	}

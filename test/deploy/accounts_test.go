@@ -39,8 +39,6 @@ func localAccounts(s *site, s1, s2 *server) {
 	s1.sh(`zfs create -p tank/users/eve/keys; echo secret >/tank/users/eve/keys/file; chmod 700 /tank/users/eve
 		tarn replicate -r tank/users --to s2`)
 	s2.until("zfs get -H -o value tarn:enclosure tank/users/eve/keys | grep -x /tank/users/eve")
-	s1.sh("tarn recover web --from s1 --to s2 --timeout 3m")
-	s2.sh("mountpoint /tank/tarn/$(tarn -q replica show web-recovered/s2)")
 	recoversPrivately := func(v *server, copied, name string) {
 		recovery, private := "tarn recover "+copied+" --into tank/"+name, "/tank/"+name+"-private/"+name
 		v.refuses(recovery+" --timeout 10s", "keeps accounts away")

@@ -41,7 +41,7 @@ type recoverFlags struct {
 type recoverCmd struct {
 	Name      string `arg:"" optional:"" help:"Name or id of a share, a group or a member, or the dataset of a copy. Without it, list the copies."`
 	From      string `required:"" help:"Host that has the copy, as HOST or HOST#POOL, or a pool of this machine." placeholder:"HOST"`
-	Into      string `help:"Full name of the dataset for a new share. Without it the share is NAME-recovered, unless the former active replica is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
+	Into      string `help:"Full name of the dataset for a new share. Defaults to NAME-recovered, unless the former active replica is known to be lost. For a backup it may be a pool." placeholder:"DATASET"`
 	Alone     bool   `help:"Leave the datasets below it behind."`
 	At        moment `help:"Make a new share whose history ends with the state at this time: ${times}." placeholder:"TIME"`
 	NoHistory bool   `help:"Bring only the last state, as when an older one is damaged. It makes a new share."`
