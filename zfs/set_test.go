@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
 )
@@ -55,7 +57,25 @@ func TestSharedSetMarksOnlyWhileTheDatasetIsReadOnly(t *testing.T) {
 	}
 }
 
-func TestConcurrentSetsShareCommands(t *testing.T) {
+func TestCommandsOfManySets(t *testing.T) {
+	const members = 256
+	var commands atomic.Int32
+	cfg, _ := fake(t, "exit 0")
+	cfg.Exited = func(zfs.Call) { commands.Add(1) }
+	h := openWith(t, cfg)
+	h.TakeTurnsOfSets("p")
+	var all errgroup.Group
+	for i := range members {
+		all.Go(func() error {
+			return h.Set(t.Context(), fmt.Sprint("p/d", i), map[string]string{"t:a": fmt.Sprint(i), zfs.PropReadOnly: "on"})
+		})
+	}
+	if ok(t, all.Wait()); commands.Load() > members/3 {
+		t.Errorf("%d commands for %d sets", commands.Load(), members)
+	}
+}
+
+func TestChannelProgramSetsEachValue(t *testing.T) {
 	pool := realzfs.NewPool(t, 128).Name
 	var commands atomic.Int32
 	h := openWith(t, zfs.Config{Pools: []string{pool}, Exited: func(zfs.Call) { commands.Add(1) }})

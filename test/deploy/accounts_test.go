@@ -29,8 +29,9 @@ func localAccounts(s *site, s1, s2 *server) {
 	s1.refuses("tarn promote mail --to s2", "local accounts would reach it")
 	s.says(s1.sh("tarn promote mail --to s2 --force --reason test --dry-run 2>&1"), "whom /tank/bob keeps out")
 	s1.until("touch /tank/bob/mail/still")
-	s1.refuses("tarn promote mail --to s2 --force --reason test --wait --timeout 15s", "mail")
-	s2.sh("tarn status | grep 'does not mount it'; " + unmounted("/tank/bob/mail") + "; chmod go= /tank/bob")
+	s1.sh("tarn promote mail --to s2 --force --reason test --yes --no-wait")
+	s2.until("tarn status | grep 'does not mount it'")
+	s2.sh(unmounted("/tank/bob/mail") + "; chmod go= /tank/bob")
 	s2.until("grep secret /tank/bob/mail/file && tarn check")
 	s1.sh("tarn promote plans --to s2")
 	s1.until("grep secret /tank/team/plans/file && tarn check")
@@ -41,7 +42,8 @@ func localAccounts(s *site, s1, s2 *server) {
 	s2.until("zfs get -H -o value tarn:enclosure tank/users/eve/keys | grep -x /tank/users/eve")
 	recoversPrivately := func(v *server, copied, name string) {
 		recovery, private := "tarn recover "+copied+" --into tank/"+name, "/tank/"+name+"-private/"+name
-		v.refuses(recovery+" --timeout 10s", "keeps accounts away")
+		v.refuses(recovery+" --timeout 1s", "the same command goes on waiting")
+		v.until("tarn status | grep 'keeps accounts away.*/tank/" + name + "'")
 		v.sh(unmounted("/tank/"+name) + "; tarn status | grep -o 'install -d [^`]*' | head -1 | sh -e; " + recovery + " --timeout 3m")
 		v.sh("mountpoint " + private)
 		v.refuses(stranger+"ls "+private, "Permission denied")

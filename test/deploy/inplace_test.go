@@ -55,13 +55,16 @@ func programs(s *site, s1, s2 *server) {
 	s1.refuses("tarn replicate tank/db --to s2", "tarn allow-dataset tank/db /var/lib/postgresql")
 	s2.types("tarn allow-dataset tank/db /var/lib/postgresql")
 	s.says(s1.types("tarn replicate tank/db --to s2"), "stays mounted at /var/lib/postgresql with its files open")
+	// home is no tree, so Samba's state stays on each host. TestDepartment moves it.
+	samba := strings.NewReplacer("/tank/srv/samba", "/var/lib/samba", "/tank/srv/home", "/tank/home", "@srv", "@home").
+		Replace(s.recipe(2, "/etc/samba/smb.conf") + s.recipe(3, "/etc/systemd/system/smbd.service.d/tarn.conf"))
 	for _, v := range []*server{s1, s2} {
-		v.sh(s.recipe(1, "/etc/systemd/system/"+unit+".service.d/tarn.conf") + s.recipe(2, "/etc/samba/smb.conf") + s.recipe(3, "/etc/systemd/system/smbd.service.d/tarn.conf"))
+		v.sh(s.recipe(1, "/etc/systemd/system/"+unit+".service.d/tarn.conf") + samba)
 		v.types("echo manual >/etc/postgresql/17/main/start.conf", "17", version)
 		v.types("systemctl add-wants tarn-share@db.target postgresql@17-main.service", "17", version)
 		v.sh("printf 'secret\\nsecret\\n' | smbpasswd -sa root")
 		v.types("systemctl disable smbd.service")
-		v.types("systemctl add-wants tarn-share@home.target smbd.service")
+		v.types("systemctl add-wants tarn-share@srv.target smbd.service", "@srv", "@home")
 	}
 	s.says(s1.sh(psql+"'select pg_postmaster_start_time()'"), started)
 	s1.sh(psql + `"insert into t values ('planned')"`)

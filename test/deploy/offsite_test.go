@@ -286,7 +286,7 @@ func pulledCopy(s *site) {
 	box.types("tarn setup --join TOKEN --pool tank")
 	box.refuses("tarn offsite take tank/backup/srv", "add -r")
 	box.types("tarn offsite take -r tank/backup/srv")
-	s.says(box.sh("tarn offsite list 2>&1"), "tank/backup/srv/ann is offered")
+	s.says(box.sh("tarn offsite list 2>&1"), "tank/backup/srv is offered (2 datasets)")
 	s.says(s1.types("tarn replicate -r tank/users --to box"), "tank/users/ann from tank/backup/srv/ann")
 	box.sh("test $(cat /sys/class/net/eth0/statistics/rx_bytes) -lt 10000000; test $(zfs list -H -t snapshot -o name | grep -c @last-year) = 2")
 }
