@@ -47,6 +47,7 @@ func localAccounts(s *site, s1, s2 *server) {
 		v.sh(unmounted("/tank/"+name) + "; tarn status | grep -o 'install -d [^`]*' | head -1 | sh -e; " + recovery + " --timeout 3m")
 		v.sh("mountpoint " + private)
 		v.refuses(stranger+"ls "+private, "Permission denied")
+		v.sh("tarn share unmanage " + name + " --wait")
 	}
 	recoversPrivately(s2, "web --from s1", "site")
 	recoversPrivately(s1, "users/eve/keys --from s2", "keys")

@@ -49,7 +49,7 @@ func drainedTree(s *site) {
 	s1.sh("tarn host drain s1")
 	s1.until("tarn host show s1 | grep 'tank/users/cache below it has no copy'")
 	s1.sh("zfs list -t snapshot | grep users@by-hand; zfs rename tank/users/cache tank/cache; tarn host drain s1 --wait --timeout 110s; ! zfs list tank/users")
-	s2.sh("grep away2 /tank/users/ann/mail/file; echo new >/tank/users/ann/mail/file; tarn share retention users/ann --dry-run | tee /dev/stderr | grep 'by-hand.*inherited'")
+	s2.sh("grep away2 /tank/users/ann/mail/file; echo new >/tank/users/ann/mail/file; tarn share retention users/ann --dry-run | grep 'by-hand.*stays *foreign'")
 	heads := s2.sh(`for d in "" /ann /ann/mail; do ` + snapshots + ` -s createtxg | grep "^tank/users$d@" | tail -1; done`)
 	box.sh("systemctl start tarn-agent")
 	for _, guid := range [3]string(strings.Fields(s2.sh("zfs get -Hp -o value guid " + strings.Join(strings.Fields(heads), " ")))) {
