@@ -49,7 +49,7 @@ func (s *slowTree) cost(edit func(*tarnv1.Assignment), done func(*tarnv1.Replica
 	return maps.Clone(counted)
 }
 
-// The engine merges the sets, and the reads of one kind, that the members make together.
+// Each set is a process. The engine merges the reads of one kind that the members make together.
 func TestCallsOfTheStorageInAPause(t *testing.T) {
 	for _, n := range []int{3, 30} {
 		synctest.Test(t, func(t *testing.T) {

@@ -65,9 +65,6 @@ func (r *runner) command(inv invocation) (*exec.Cmd, error) {
 	}
 	cmd := exec.Command(path, inv.args...)
 	cmd.Env, cmd.Dir = environment(), "/"
-	if len(inv.args) > 0 && inv.args[0] == "program" {
-		cmd.Stdin = strings.NewReader(setProgram)
-	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = killGrace // in case a child outlives the tool and keeps its output open
 	return cmd, nil

@@ -304,8 +304,8 @@ func mountOptionsLast(options []string) []string {
 	return append(others, last...)
 }
 
-// Set sets local property values. Where that takes several transactions, native properties come first, and readonly=off
-// last. Many concurrent calls share commands.
+// Set sets local property values: in one transaction if the version supports that, otherwise one by
+// one: native properties first, and readonly=off last.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "set", &err)()
 	if err := h.allow(ctx, "set", name); err != nil {
@@ -316,10 +316,11 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 		return err
 	}
 	if h.build.multiSet {
-		return h.ignoreRemountError(ctx, name, props, h.setAtOnce(ctx, name, options))
+		_, err := h.run(ctx, "set", name, slices.Concat([]string{"set"}, mountOptionsLast(options), []string{name})...)
+		return h.ignoreRemountError(ctx, name, props, err)
 	}
-	if i := slices.Index(options, readOnlyOff); i >= 0 {
-		options = append(slices.Delete(options, i, i+1), readOnlyOff)
+	if i := slices.Index(options, PropReadOnly+"=off"); i >= 0 {
+		options = append(slices.Delete(options, i, i+1), PropReadOnly+"=off")
 	}
 	for _, o := range options {
 		if ctx.Err() == nil {

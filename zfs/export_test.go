@@ -48,13 +48,6 @@ func (h *Host) Stuck(pool string, n int) {
 	}
 }
 
-// TakeTurnsOfSets makes all sets of a pool share their commands.
-func (h *Host) TakeTurnsOfSets(pool string) {
-	for turns := h.setsOf(pool).turns; len(turns) < cap(turns); {
-		turns <- struct{}{}
-	}
-}
-
 // Number is the version of the tools, 203 for 2.3; 0 for zfs-fuse.
 func (h *Host) Number() int { return h.build.number }
 

@@ -56,8 +56,6 @@ type Host struct {
 	named batcher[Version]
 	// reads has a *batcher[[]record] for each readKind.
 	reads sync.Map
-	// sets has a *poolSets for each pool.
-	sets sync.Map
 	// present batches the checks whether the pool of a missing dataset is imported.
 	present batcher[bool]
 	// receiving counts the running receives. Each is followed by a listing, so batches wait for them.

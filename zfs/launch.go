@@ -51,7 +51,7 @@ func (e ExitStatus) Error() string { return string(e) }
 
 // Command builds the zfs(8) or zpool(8) command for the privileged side of a Launcher. It refuses
 // forced or recursive destroys and rollbacks, forced receives and property streams. All other checks
-// are the caller's. A channel program comes with its script as Stdin, which the caller must keep.
+// are the caller's.
 func Command(tool string, args []string) (*exec.Cmd, error) {
 	path, err := findTool("", tool)
 	if err != nil {

@@ -17,7 +17,6 @@ func TestPolicyAllowsTheAgentsWork(t *testing.T) {
 		"zfs", "zpool", "zfs version", "zpool upgrade -v", "zpool list -Hp -o name,guid,health,size,free", "zpool status -v tank", "zpool sync tank",
 		"zpool get -Hp -o name,property,value feature@bookmarks,feature@encryption tank fast",
 		"zfs create -o canmount=off -o devices=off -o mountpoint=/srv/fast -o readonly=on -o setuid=off -o sharenfs=off fast/tarn",
-		"zfs set readonly=on tank/tarn/a tank/tarn/b", "zfs program tank - tank/tarn/a tarn:epoch=3 tarn:role=fenced tank/tarn/b tarn:epoch=4",
 		"zfs inherit setuid tank/tarn/a", "zfs inherit tarn:x tank/tarn",
 		"zfs create -o canmount=noauto -o refquota=1073741824 -o tarn:share=x tank/tarn/0190a0b0",
 		"zfs create -o encryption=aes-256-gcm -o keyformat=raw -o keylocation=file:///var/lib/tarn-agent/keys/k tank/tarn/e",
@@ -50,11 +49,7 @@ func TestPolicyRefuses(t *testing.T) {
 	for _, line := range []string{
 		"sh -c id", "/usr/sbin/zfs list tank", "zfs allow x tank/tarn", "zfs share tank/tarn/a", "zfs diff tank/tarn/a@x", "zfs program tank x", "zfs userspace tank/tarn/a",
 		"zpool destroy tank", "zpool export tank", "zpool import -a", "zpool create x /dev/sda", "zpool set x=y tank", "zpool status other", "zpool sync other",
-		"zfs program tank /tmp/script tank/tarn/a tarn:x=y", "zfs program -n tank - tank/tarn/a tarn:x=y", "zfs program tank - tank/tarn/a -j tarn:x=y",
-		"zfs program tank - tarn:x=y", "zfs program tank -", "zfs program other - tank/tarn/a tarn:x=y", "zfs program tank - tank/tarn/a com.sun:auto-snapshot=true",
 		// Other datasets.
-		"zfs set readonly=on tank/other tank/tarn/a", "zfs set readonly=on tank/tarn/a tank/other", "zfs set readonly=on tank/tarn/a setuid=on tank/tarn/b",
-		"zfs program tank - tank/tarn/a tarn:x=y tank/other tarn:x=y", "zfs program tank - tank/other tarn:x=y tank/tarn/a tarn:x=y",
 		"zfs create tank/other", "zfs create tank/tarnished/a", "zfs create other/tarn/a", "zfs create tank/tarn/../other", "zfs create tank", "zfs set readonly=on tank",
 		"zfs destroy tank/tarn", "zfs destroy tank/home", "zfs destroy tank/home@x", "zfs rename tank/home tank/tarn/a", "zfs rename tank/tarn/a tank/home", "zfs rename tank/tarn tank/x",
 		"zfs rename tank/tarn/a@x tank/home@x", "zfs mount tank/home", "zfs unmount -a", "zfs mount -a", "zfs snapshot tank/tarn/a@x tank/home@x", "zfs send tank/home@x",
@@ -112,7 +107,6 @@ func FuzzDecodeCall(f *testing.F) {
 	f.Add([]byte(`{"verb":"apply","args":["ro","/srv/fast/a"],"exports":"AA=="}`))
 	f.Add([]byte(`{"verb":"zfs","args":["set","mountpoint=/srv/fast/a","fast/tarn/a"]}`))
 	f.Add([]byte(`{"verb":"zfs","args":["rename","tank/tarn/a","tank/tarn/.x/a"]}`))
-	f.Add([]byte(`{"verb":"zfs","args":["program","tank","-","tank/tarn/a","tarn:x=y"]}`))
 	f.Add([]byte(`{"kill":true}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c, err := decodeCall(data)
@@ -121,10 +115,6 @@ func FuzzDecodeCall(f *testing.F) {
 		}
 		changes, err := policy().Check(c.Verb, c.Args)
 		if err != nil || !changes {
-			return
-		}
-		if isProgram(c.Args) {
-			checkAsSets(t, c.Args)
 			return
 		}
 		last := c.Args[len(c.Args)-1]
@@ -151,16 +141,4 @@ func FuzzDecodeCall(f *testing.F) {
 			}
 		}
 	})
-}
-
-// checkAsSets demands that a channel program does nothing that zfs set may not.
-func checkAsSets(t *testing.T, args []string) {
-	dataset := ""
-	for _, word := range args[3:] {
-		if isDataset(word) {
-			dataset = word
-		} else if _, err := policy().Check("zfs", []string{"set", word, dataset}); err != nil || args[2] != "-" {
-			t.Errorf("%q passes: %v", args, err)
-		}
-	}
 }

@@ -219,10 +219,7 @@ func (s *Server) tool(ctx context.Context, conn *net.UnixConn, asked call, files
 	if err != nil {
 		return changes, err
 	}
-	cmd.Stdout, cmd.Stderr = files[1], files[2]
-	if !isProgram(asked.Args) { // the caller must not choose the script
-		cmd.Stdin = files[0]
-	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = files[0], files[1], files[2]
 	if asked.Verb == toolZFS {
 		wait, cancel := context.WithTimeout(ctx, patience/2)
 		defer cancel()

@@ -29,25 +29,6 @@ func helper(t *testing.T, script string) Client {
 	return serve(t, Config{Policy: policy(), UID: uint32(os.Getuid()), Command: shell(script), Logger: testLog(t)})
 }
 
-func TestCallerCannotChooseTheChannelProgram(t *testing.T) {
-	script, out := t.TempDir()+"/script", t.TempDir()+"/out"
-	err := os.WriteFile(script, []byte("the caller's"), 0o600)
-	in, unread := os.Open(script)
-	got, unmade := os.Create(out)
-	if err := errors.Join(err, unread, unmade); err != nil {
-		t.Fatal(err)
-	}
-	defer in.Close()
-	defer got.Close()
-	l, err := helper(t, "cat").Launch("zfs", []string{"program", "tank", "-", "tank/tarn/a", "tarn:x=y"}, in, got, got)
-	if err == nil {
-		err = l.Wait()
-	}
-	if text, unread := os.ReadFile(out); err != nil || unread != nil || len(text) > 0 {
-		t.Errorf("zfs has read %q: %v, %v", text, err, unread)
-	}
-}
-
 // launch runs a command that is allowed on pipes, and gives what it wrote.
 func launch(t *testing.T, c Client, input string) (stdout, stderr string, l zfs.Launched, err error) {
 	t.Helper()

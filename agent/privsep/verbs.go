@@ -29,7 +29,6 @@ var zfsVerbs = map[string]verb{
 	"rename":  {true, Policy.checkRename},
 	"promote": {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.below)) }},
 	"set":     {true, Policy.checkSet},
-	"program": {true, Policy.checkProgram},
 	"inherit": {true, Policy.checkInherit},
 	"mount": {true, func(p Policy, args []string) error {
 		return checkArgs(args, options{"-o": checkMountOptions}, one(p.mayMount))
@@ -249,51 +248,21 @@ func (p Policy) checkRename(args []string) error {
 
 func (p Policy) checkSet(args []string) error {
 	return checkArgs(args, nil, func(args []string) error {
-		first := slices.IndexFunc(args, isDataset)
-		if first < 1 {
+		if len(args) < 2 {
 			return errors.New("properties and a dataset are needed")
 		}
-		return each(func(dataset string) error { return p.maySet(dataset, args[:first]) })(args[first:])
-	})
-}
-
-// isDataset tells a dataset from an assignment, as zfs set and the engine's channel program do.
-func isDataset(word string) bool { return !strings.Contains(word, "=") }
-
-func (p Policy) maySet(dataset string, assignments []string) error {
-	if p.Places.IsSource(dataset) {
-		return each(markOfSource)(assignments)
-	}
-	changes := slices.DeleteFunc(slices.Clone(assignments), func(a string) bool { return slices.Contains(p.originals(dataset), a) })
-	// A replica that tarn created is given back in place, and is then mounted at boot like any
-	// dataset.
-	if len(changes) == 0 || slices.Equal(changes, []string{"canmount=on"}) && p.kind(dataset) == kindReplica {
-		return nil
-	}
-	return errors.Join(each(p.assignment)(changes), p.orAdopted(p.Owned)(dataset), p.checkMountpoints(dataset, changes))
-}
-
-func isProgram(args []string) bool { return len(args) > 0 && args[0] == "program" }
-
-// checkProgram allows the engine's own channel program, for what zfs set may do. Its arguments are a pool, "-" for the
-// script of zfs.Command, and datasets that are each followed by assignments of user properties.
-func (p Policy) checkProgram(args []string) error {
-	if len(args) < 3 || args[1] != "-" || !isDataset(args[2]) {
-		return errors.New("a pool, - and a dataset are needed")
-	}
-	return errors.Join(p.configured(args[0]), checkArgs(args[2:], nil, func(words []string) (err error) {
-		var dataset string
-		for _, word := range words {
-			if name, _, _ := strings.Cut(word, "="); isDataset(word) {
-				dataset = word
-			} else if !zfs.IsUserProperty(name) {
-				return fmt.Errorf("%.80q is no user property", name)
-			} else if err = p.maySet(dataset, []string{word}); err != nil {
-				return err
-			}
+		dataset := args[len(args)-1]
+		if p.Places.IsSource(dataset) {
+			return each(markOfSource)(args[:len(args)-1])
 		}
-		return nil
-	}))
+		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.originals(dataset), a) })
+		// A replica that tarn created is given back in place, and is then mounted at boot like any
+		// dataset.
+		if len(changes) == 0 || slices.Equal(changes, []string{"canmount=on"}) && p.kind(dataset) == kindReplica {
+			return nil
+		}
+		return errors.Join(each(p.assignment)(changes), p.orAdopted(p.Owned)(dataset), p.checkMountpoints(dataset, changes))
+	})
 }
 
 func (p Policy) checkInherit(args []string) error {

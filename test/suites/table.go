@@ -135,7 +135,7 @@ var (
 		"TestKernel", "TestKernelNFS.*", "TestKernelTree.*", "TestKernelOffsite", "TestKernelCopy.*", "TestKernelBackup", "TestKernelFiles", "TestKernelMountUnits", "TestUnprivilegedAgentExportsByTheKernel",
 		"TestClientsOfOthersKeepAShareInUse", "TestWatchdogsDriver", "TestIdlePoolsAreNotWritten", "TestEncryptedSharesOnZFS",
 		"TestRawStreamsReturn", "TestChangedKeyTravels", "TestZSuspendedPool", "TestVolumesAreCompared", "TestRewrittenRawBlocksAreFound",
-		"TestUncompressedCacheLeavesCopiesReadable", "TestKernelRaisedRecordSize", "TestKernelUncompressedCache", "TestChannelProgramSetsEachValue",
+		"TestUncompressedCacheLeavesCopiesReadable", "TestKernelRaisedRecordSize", "TestKernelUncompressedCache",
 	}
 	// measurements take figures or make test data, when a flag asks for it.
 	measurements = []string{
