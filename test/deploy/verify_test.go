@@ -23,7 +23,8 @@ func comparisons(s *site) {
 	ejectsDuringAComparison(s1)
 
 	s1.sh("printf XXXXXXXX | dd of=/var/usb bs=1 seek=$(grep -abom1 ROTTING-BLOCK /var/usb | cut -d: -f1) conv=notrunc,fsync; zpool import -d /var usb")
-	s1.until("tarn replica resync home/s1#usb --wait")
+	s1.until("tarn replica verify home/s1#usb --last | grep 'cannot read'") // the comparison from before the eject
+	s1.refuses("tarn replica resync home/s1#usb --wait", "tarn replica mend")
 	s1.refuses("tarn replica verify home/s1#usb", "home: its pool cannot read some of its data")
 	s1.sh("tarn replica delete home/s1#usb --wait")
 	mendsWrongBytes(s1, s2)

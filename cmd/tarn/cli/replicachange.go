@@ -9,6 +9,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/compared"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -48,7 +49,14 @@ func (c *replicaResync) Run(ctx context.Context, a *app, api *client.Client) err
 	}
 	if c.Wait {
 		a.SetPending("the replica is compared and sent what it lacks all the same", "`tarn replica show "+id+"` says how far it is")
-		if r, err = a.awaitInSync(ctx, c.waitFlags, id); err != nil {
+		isDamaged := func(ctx context.Context) error {
+			now, err := api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
+			if compared.Damaged(now.GetComparison()) {
+				return damagedCopy(c.Replica, id)
+			}
+			return err
+		}
+		if r, err = a.awaitInSyncUnless(ctx, c.waitFlags, id, isDamaged); err != nil {
 			return err
 		}
 	}

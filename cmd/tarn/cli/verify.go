@@ -160,13 +160,17 @@ func (a *app) judgeVerification(found *tarnv1.Verification, name string) error {
 	}
 	switch {
 	case compared.Damaged(worst):
-		return fail(exitFailure, "%s is damaged", name).next("`tarn replica mend %s` sends it anew, and keeps the present copy aside", id)
+		return damagedCopy(name, id)
 	case worst.GetObstacle().GetSourceUnreadable():
 		return fail(exitFailure, "the active replica cannot read all of its data, so %s may be the better one", name).next("see `tarn runbook damaged data`")
 	case !equal:
 		return fail(exitUnavailable, "%s is not known to be equal", name).next("`tarn replica verify %s` compares it", id)
 	}
 	return nil
+}
+
+func damagedCopy(name, id string) error {
+	return fail(exitFailure, "%s is damaged", name).next("`tarn replica mend %s` sends it anew, and keeps the present copy aside", id)
 }
 
 // findings returns the lines about a part that is not equal.
