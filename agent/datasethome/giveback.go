@@ -44,11 +44,7 @@ func WasMounted(d zfs.Dataset) bool {
 // wouldLetAccountsIn reports whether a dataset is unmounted, and lacks the barrier that it has noted. It keeps
 // canmount=noauto when it is given back, and that note, which the members of its tree inherit.
 func wouldLetAccountsIn(d zfs.Dataset) bool {
-	wanted := d.User[zfs.PropBarrier].Value
-	if isSingleCopy := inventory.IsSecondary(d) && inventory.TreeOf(d) == ""; isSingleCopy && d.Local(naming.MarkPlace) != "" {
-		wanted = cmp.Or(wanted, d.Local(zfs.PropEnclosure)) // it may be a recovery that waits
-	}
-	return !d.Mounted && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(wanted))
+	return !d.Mounted && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.User[zfs.PropBarrier].Value))
 }
 
 // Unmark removes tarn's marks from a dataset that has been given back, tarn:replica last.

@@ -28,23 +28,15 @@ func TestCopyThatLacksItsBarrierIsNotMountedWhenGivenBack(t *testing.T) {
 	}
 }
 
-func TestReplicaThatWaitsForItsBarrierIsNotMountedWhenGivenBack(t *testing.T) {
-	for name, c := range map[string]struct {
-		marks map[string]string
-		want  bool
-	}{
-		"a promoted one":              {map[string]string{naming.MarkRole: inventory.RolePrimary, zfs.PropBarrier: "/tank/ann"}, true},
-		"a recovery":                  {map[string]string{naming.MarkRole: inventory.RoleReplica, naming.MarkPlace: "tarn"}, true},
-		"a copy that leaves the base": {map[string]string{naming.MarkRole: inventory.RoleReplica}, false},
-		"a member":                    {map[string]string{naming.MarkRole: inventory.RoleReplica, naming.MarkPlace: "tarn", naming.MarkTree: "g"}, false},
-		"an owner":                    {map[string]string{naming.MarkRole: inventory.RolePrimary, naming.MarkPlace: "tarn"}, false},
-	} {
-		d := zfs.Dataset{Mountpoint: "/docs", User: map[string]zfs.Property{zfs.PropEnclosure: {Value: "/tank/ann", Source: zfs.SourceLocal}}}
-		for mark, value := range c.marks {
-			d.User[mark] = zfs.Property{Value: value, Source: zfs.SourceLocal}
-		}
-		if wouldLetAccountsIn(d) != c.want {
-			t.Errorf("%s: %t", name, !c.want)
+func TestOnlyTheNoteOfABarrierKeepsADatasetUnmounted(t *testing.T) {
+	for note, want := range map[string]bool{zfs.PropBarrier: true, zfs.PropEnclosure: false} {
+		for _, role := range []string{inventory.RolePrimary, inventory.RoleReplica} {
+			d := zfs.Dataset{Mountpoint: "/docs", User: map[string]zfs.Property{
+				note: {Value: "/tank/ann", Source: zfs.SourceLocal}, naming.MarkRole: {Value: role, Source: zfs.SourceLocal},
+			}}
+			if wouldLetAccountsIn(d) != want {
+				t.Errorf("%s with %s: %t", role, note, !want)
+			}
 		}
 	}
 }

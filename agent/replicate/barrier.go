@@ -31,7 +31,7 @@ func (s *state) ownDir() string {
 	return cmp.Or(s.place.path, s.place.found)
 }
 
-// findBarrier looks at the directories above the dataset.
+// findBarrier looks at the directories above the dataset, for its barrier and its enclosure.
 func (w *Worker) findBarrier() {
 	above := func(dir string) barrier.Barrier {
 		if !path.IsAbs(dir) || w.cfg.Lacks.MountProperties {
@@ -75,10 +75,15 @@ func (s *state) wantedBarrier() barrier.Barrier {
 	if values == nil {
 		values = properties.Local(s.props.own)
 	}
-	if s.a.GetRecovering() {
-		return barrier.Parse(cmp.Or(values[zfs.PropEnclosure], values[zfs.PropBarrier]))
-	}
 	return barrier.Parse(values[zfs.PropBarrier])
+}
+
+// enclosureAsBarrier changes the values of a share for its recovery, which may lie outside the base or the tree that has
+// kept accounts out.
+func enclosureAsBarrier(values properties.Values) {
+	if enclosure := values[zfs.PropEnclosure]; enclosure != "" {
+		values[zfs.PropBarrier] = enclosure
+	}
 }
 
 // notedBarrier returns the barrier that an active replica has noted as a copy.

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"tarn/agent/inventory"
 	"tarn/agent/properties"
 	"tarn/agent/retention"
+	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -48,13 +50,25 @@ func TestRemovalOfAnAdvisedMarkIsNoticed(t *testing.T) {
 	}
 }
 
+// enclosedSource is the source of a share that lies below a closed member.
+type enclosedSource struct{ Source }
+
+func (enclosedSource) Properties(context.Context, stream.Request) (stream.Properties, error) {
+	return stream.Properties{Values: properties.Values{zfs.PropEnclosure: "/tank/users/ann"}}, nil
+}
+
 func TestOnlyARecoveryWantsTheEnclosure(t *testing.T) {
 	for recovering, lacks := range map[bool]string{true: "/tank/users/ann", false: ""} {
 		s := stateFor(tarnv1.Role_ROLE_SECONDARY, 3, inventory.Marks{}, nil)
 		s.l.place, s.place.found, s.a.Recovering = "tank/mail", "/tank/mail", recovering
-		s.props.share.Values = properties.Values{zfs.PropEnclosure: "/tank/users/ann"}
-		if s.lackedBarrier() != lacks {
-			t.Errorf("in a recovery: %t; it lacks %q", recovering, s.lackedBarrier())
+		w := &Worker{cfg: Config{Source: enclosedSource{}}, assigned: s.a}
+		answer, err := w.askProperties(t.Context(), stream.Request{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.props.take(*answer, "src", time.Now())
+		if noted := s.props.change.Set[zfs.PropBarrier]; s.lackedBarrier() != lacks || noted != lacks {
+			t.Errorf("in a recovery: %t; it lacks %q, and notes %q", recovering, s.lackedBarrier(), noted)
 		}
 		if s.place.nested = true; s.tooOpen() {
 			t.Error("a member inside another one needs a barrier of its own")

@@ -216,6 +216,9 @@ func (w *Worker) askProperties(ctx context.Context, req stream.Request) (*stream
 	if answer.Values != nil {
 		answer.Values, _ = properties.Trusted(answer.Values)
 	}
+	if w.newestAssignment().GetRecovering() {
+		enclosureAsBarrier(answer.Values)
+	}
 	return &answer, nil
 }
 
