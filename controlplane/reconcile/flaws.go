@@ -62,6 +62,8 @@ const (
 	// cannotServe: the host would not serve the share, although it has the data.
 	cannotServe = flawNoDeadman | flawNoExport
 	unsound     = flawDamaged | flawSuspect
+	// unprotected: the replica would let in users whom the active replica keeps out.
+	unprotected = flawProperties | flawTooOpen
 	maintenance = flawEvacuated | flawDraining
 )
 

@@ -29,6 +29,9 @@ var flawTexts = map[flaws]flawText{
 		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
 	flawNoKey: {"the share is encrypted, and its key is not on the replica's host, or does not fit", "ask the operator to copy it there",
 		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING},
+	flawTooOpen: {"local accounts would reach it that do not reach the active replica", "`tarn status` names the directory to close",
+		tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNPROTECTED},
+	flawProperties:             {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNPROTECTED},
 	flawNoInstant:              {why: "its members are not of one instant yet"},
 	flawUnbound:                {why: "the host of the active replica has not confirmed that it would stop for this copy"},
 	flawLacksMember:            {obstacle: tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA},
@@ -44,7 +47,6 @@ var flawTexts = map[flaws]flawText{
 	flawNoDeadman:     {why: "the dead-man of the replica's host is not running, so that host gets no lease", remedy: "run `tarn doctor` there"},
 	flawNoExport:      {why: "the NFS server of the replica's host is not running, or cannot export it", remedy: "run `tarn doctor` there"},
 	flawStorageHangs:  {why: "the storage of the replica or of its source does not respond", remedy: "run `tarn doctor` on both hosts"},
-	flawTooOpen:       {why: "local accounts would reach it that do not reach the active replica", remedy: "`tarn status` names the directory to close"},
 	flawNoBase:        {why: "it can receive no increment", remedy: "`tarn status` names the remedy"},
 	flawNoStreams:     {why: "the active replica has got a key of its own, and sends nothing", remedy: "`tarn status` names the remedy"},
 	flawDamaged:       {why: "the replica's pool has found data of it that it cannot read", remedy: "promote another replica, or this one by force"},
@@ -76,6 +78,7 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		text.why, text.remedy = display.Difference(last), "promote another replica, or run `tarn replica mend "+r.view.Promotable(rep)+"` first"
 	case flaw == flawProperties:
 		text.why = "the replica does not have the share's " + strings.Join(report.GetDifferingProperties(), ", ") + ", so that the wrong people could use its files"
+		text.remedy = "`tarn replica show " + rep.GetId() + "` says why, and `tarn promote " + r.view.Promotable(rep) + " --force --reason WHY` accepts it"
 	case flaw == flawAhead:
 		text.why, text.remedy = "the replica is ahead", RollbackAdvice(r.view.Promotable(rep))
 	case flaw == flawEvacuated && operator:

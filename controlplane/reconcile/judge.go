@@ -25,8 +25,8 @@ type purpose struct {
 // The table of purposes. docs/use/promotion.md has it in words.
 var (
 	forPlanned = purpose{
-		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | flawProperties | flawAhead | flawNoStreams | flawNoBase |
-			flawTooOpen | flawUnreachable | flawLacksMember,
+		forbids: noCopy | flawPoolLost | noKey | cannotServe | flawStorageHangs | unsound | unprotected | flawAhead | flawNoStreams | flawNoBase |
+			flawUnreachable | flawLacksMember,
 		waits: absent | flawNoData | flawUnproven | flawNotReady,
 	}
 	// forMove is an evacuation, a failback or a drain.
@@ -39,17 +39,16 @@ var (
 	forUnserved = purpose{forbids: forMove.bars() | flawLocal | flawEndsAddress, avoids: forMove.avoids}
 	// forForce is a person's forced promotion of one replica after its owner was lost, and forEarlyForce before that.
 	forForce      = purpose{forbids: flawActive | flawGoing | noKey, waits: absent | flawNoData}
-	forEarlyForce = purpose{forbids: forForce.forbids | cannotServe, waits: forForce.waits}
+	forEarlyForce = purpose{forbids: forForce.forbids | cannotServe | flawTooOpen, waits: forForce.waits}
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
-		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot,
-		avoids: cannotServe | flawStorageHangs | unsound | flawFailed | flawProperties | flawTooOpen | flawUnproven | flawUnreachable |
-			flawNoInstant | flawUnbound | maintenance,
+		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot | unprotected,
+		avoids:  cannotServe | flawStorageHangs | unsound | flawFailed | flawUnproven | flawUnreachable | flawNoInstant | flawUnbound | maintenance,
 	}
 	forAutoFailover = purpose{
 		forbids: forHostFailover.forbids&^flawHostLate | flawOffsite | flawLocal | cannotServe | flawFailed | flawUnavailable | flawNotReady |
-			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound | flawTooOpen,
-		avoids: flawHostLate | flawStorageHangs | unsound | flawProperties | flawUnproven | flawNoInstant | maintenance,
+			flawUnreachable | flawNoInstant | flawLacksSnapshot | flawUnbound,
+		avoids: flawHostLate | flawStorageHangs | unsound | flawUnproven | flawNoInstant | maintenance,
 	}
 	// forAddress is the move of a writable share's service address.
 	forAddress = purpose{forbids: flawNoData, waits: flawNotReady, avoids: flawActive | flawNoDeadman | flawUnreachable | flawBehind | maintenance}
@@ -83,7 +82,15 @@ func (r *round) promotionPurpose(s *shareFacts, force bool) purpose {
 	switch {
 	case !force:
 		return forPlanned
-	case s.fenced() || r.ownerLost(s):
+	case s.fenced():
+		return forForce
+	}
+	return r.forcePurpose(s)
+}
+
+// forcePurpose returns the purpose of a forced promotion whose owner could serve again unless it is lost.
+func (r *round) forcePurpose(s *shareFacts) purpose {
+	if r.ownerLost(s) {
 		return forForce
 	}
 	return forEarlyForce
@@ -156,7 +163,7 @@ func (f flaws) reason() tarnv1.RefusalReason {
 		return cause.HostDown
 	case f&flawNoKey != 0:
 		return cause.NeedsKey
-	case f&(unsound|flawFailed|flawProperties|flawTooOpen|flawAhead|flawNoStreams|flawNoBase|flawStorageHangs) != 0:
+	case f&(unsound|flawFailed|unprotected|flawAhead|flawNoStreams|flawNoBase|flawStorageHangs) != 0:
 		return cause.Failed
 	case f&(cannotServe|maintenance|flawEndsAddress) != 0:
 		return cause.NoPlace

@@ -31,9 +31,11 @@ func (w *world) judge() (Judge, *tarnv1.Share) {
 }
 
 func failsWith(code tarnv1.ReplicaErrorCode) func(*world) {
-	return func(w *world) {
-		w.hosts["b"].adds = &tarnv1.ReplicaReport{Error: &tarnv1.ReplicaError{Code: code, Retrying: true}}
-	}
+	return addsToReport(&tarnv1.ReplicaReport{Error: &tarnv1.ReplicaError{Code: code, Retrying: true}})
+}
+
+func addsToReport(adds *tarnv1.ReplicaReport) func(*world) {
+	return func(w *world) { w.hosts["b"].adds = adds }
 }
 
 // spoilers give the copy on b one flaw each. An automatic failover accepts those without a text.
@@ -47,6 +49,8 @@ var spoilers = map[string]struct {
 	"down":      {func(w *world) { w.hosts["b"].cut = true }, "its host is down"},
 	"lost pool": {func(w *world) { w.hosts["b"].health = "SUSPENDED" }, "suspended"},
 	"hanging":   {spoil: failsWith(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE)},
+	"too open":  {addsToReport(&tarnv1.ReplicaReport{LackedBarrier: "/tank/ann"}), "local accounts"},
+	"no ACLs":   {addsToReport(&tarnv1.ReplicaReport{DifferingProperties: []string{"acltype"}}), "acltype"},
 	"no server": {func(w *world) {
 		w.setCapability("b", "nfs_server", "false")
 		w.must(&raftv1.Command{Verb: &raftv1.Command_AllowAccess{AllowAccess: &raftv1.AllowAccess{AccessRule: &tarnv1.AccessRule{
@@ -77,6 +81,19 @@ func TestAllFailoversPreferTheFlawlessCopy(t *testing.T) {
 		planned := ForeseeHost(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), "a").Shares[0].Target.GetHostId()
 		if w.run(time.Minute); planned != "c" || w.ownerOf("s") != "c" {
 			t.Errorf("%s: the plan had %q, and the share is on %s", name, planned, w.ownerOf("s"))
+		}
+	}
+}
+
+func TestFailoverOfAHostLeavesACopyThatWouldLetOthersIn(t *testing.T) {
+	for name, remedy := range map[string]string{"too open": "`tarn status`", "no ACLs": "--force --reason WHY"} {
+		w := standbyWorld(t, "b")
+		spoilers[name].spoil(w)
+		w.hosts["a"].cut = true
+		w.run(time.Minute)
+		plan := ForeseeHost(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), "a").Shares[0]
+		if plan.Target != nil || !strings.Contains(plan.Obstacle, remedy) || plan.Obstacles[0] != tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNPROTECTED {
+			t.Errorf("%s: %+v", name, plan)
 		}
 	}
 }

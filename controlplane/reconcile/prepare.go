@@ -116,7 +116,7 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 	switch {
 	case !known || r.obs.Now.Sub(seen.At) > r.obs.ReportInterval+overdue:
 		return false // The lag is unknown, or its report is too old.
-	case r.ownFlaws(s, target)&(forPlanned.waits|flawProperties|flawTooOpen) != 0:
+	case r.ownFlaws(s, target)&(forPlanned.waits|unprotected) != 0:
 		return false
 	case !report.GetReady() || report.GetObservedRole() != tarnv1.Role_ROLE_SECONDARY:
 		return false

@@ -170,7 +170,7 @@ func TestTermsOfAPlannedPromotionAfterTheStop(t *testing.T) {
 		{"and cannot be, without the owner", with(hasFinal, ownerFallsSilent), activates},
 		{"the same if the target is not ready", with(hasFinal, ownerFallsSilent, func(sc *scene) { sc.said("b").Ready = false }), idle},
 		{"or is silent, too", with(hasFinal, ownerFallsSilent, func(sc *scene) { sc.miss("b") }), idle},
-		{"other properties", with(hasFinal, checked, otherProperties), "cannot be given"},
+		{"other properties", with(hasFinal, checked, otherProperties), "does not have the share's acltype"},
 		{"the same before the arrival", with(otherProperties), idle},
 		{"the same with a consent", with(hasFinal, checked, otherProperties, withConsent), activates},
 		{"the same after a restore", with(hasFinal, checked, otherProperties, afterARestore), activates},
@@ -376,7 +376,7 @@ func TestLastContactCountsPledges(t *testing.T) {
 	})
 }
 
-func TestCopyThatLetsAccountsInTakesOverOnlyByForce(t *testing.T) {
+func TestCopyThatLetsAccountsInTakesOverOnlyByForceFromALostOwner(t *testing.T) {
 	tooOpen := func(sc *scene) { sc.said("b").LackedBarrier = "/tank/ann" }
 	refusal := func(force bool) func(*scene) string {
 		return func(sc *scene) string {
@@ -385,7 +385,9 @@ func TestCopyThatLetsAccountsInTakesOverOnlyByForce(t *testing.T) {
 		}
 	}
 	playVariants(t, with(tooOpen), refusal(false), []variant{{"planned", nil, "local accounts"}})
-	playVariants(t, with(tooOpen), refusal(true), []variant{{"forced", nil, `""`}})
+	playVariants(t, with(tooOpen), refusal(true), []variant{
+		{"forced", nil, "local accounts"}, {"the same without the owner", with(ownerFallsSilent), `""`},
+	})
 	playVariants(t, with(tooOpen, withFailover, ownerFallsSilent), proposalsOf((*round).failover), []variant{
 		{"a failover", nil, "promote_replica s-c"},
 		{"without another copy", with(func(sc *scene) { sc.said("c").HeadGuid = 0 }), "local accounts"},
@@ -393,10 +395,15 @@ func TestCopyThatLetsAccountsInTakesOverOnlyByForce(t *testing.T) {
 	arrived := func(sc *scene) { sc.said("b").HeadGuid, sc.said("b").CheckedOpId = finalHead, "op" }
 	playVariants(t, with(tooOpen, plannedPromotion, ownerHasStopped, arrived), proposalsOf((*round).stepPromotion), []variant{
 		{"it turns out after the stop", nil, "local accounts"},
+		{"the same with a consent", with(withConsent), "local accounts"},
+		{"and without the owner", with(withConsent, ownerFallsSilent), activates},
 	})
 	recovering := func(sc *scene) { sc.f.OwnerReplicaId, sc.f.RecoveringFrom = "s-b", "s-c" }
 	playVariants(t, with(recovering), func(sc *scene) string { return fmt.Sprint(sc.s.recoveredHead() != 0) }, []variant{
 		{"a recovery ends", nil, "true"}, {"unless it is too open", with(tooOpen), "false"},
+	})
+	playVariants(t, with(recovering), func(sc *scene) string { return sc.describeRecovery(sc.s, true) }, []variant{
+		{"its reason", nil, "its data"}, {"if it is too open", with(tooOpen), "local accounts"},
 	})
 }
 

@@ -27,13 +27,11 @@ func localAccounts(s *site, s1, s2 *server) {
 	s2.refuses(stranger+"cat /tank/bob/mail/file", "file")
 	s1.refuses("tarn promote mail --to s2 --dry-run", "local accounts would reach it")
 	s1.refuses("tarn promote mail --to s2", "local accounts would reach it")
-	s.says(s1.sh("tarn promote mail --to s2 --force --reason test --dry-run 2>&1"), "whom /tank/bob keeps out")
+	s1.refuses("tarn promote mail --to s2 --force --reason test --yes", "local accounts would reach it")
 	s1.until("touch /tank/bob/mail/still")
-	s1.sh("tarn promote mail --to s2 --force --reason test --yes --no-wait")
-	s2.until("tarn status | grep 'does not mount it'")
-	s2.sh(unmounted("/tank/bob/mail") + "; chmod go= /tank/bob")
+	s2.sh("chmod go= /tank/bob")
 	s2.until("grep secret /tank/bob/mail/file && tarn check")
-	s1.sh("tarn promote plans --to s2")
+	s2.sh("tarn promote mail --to s2; tarn promote plans --to s2")
 	s1.until("grep secret /tank/team/plans/file && tarn check")
 
 	// A recovery keeps them out of a share that tarn has created, and of a member below a closed one.
@@ -58,6 +56,13 @@ func localAccounts(s *site, s1, s2 *server) {
 	s2.until("tarn status | grep -F 'chmod go= /tank' && tarn status | grep -F 'chmod 710 /tank/tarn' && " + unmounted("/tank/home"))
 	s2.sh("sed -i '1i local_access = true' /etc/tarn/agent.toml; systemctl restart tarn-agent")
 	s2.until("! " + unmounted("/tank/home") + " && tarn check")
+
+	// A tree whose recovery waits stays unmounted when its host leaves.
+	s1.sh(`chmod 755 /tank; zfs create -p tank/ann/work/old; echo secret >/tank/ann/work/old/file; tarn replicate -r tank/ann/work --to s2`)
+	s1.refuses("tarn recover work --from s2 --into tank/open --timeout 1s", "the same command goes on waiting")
+	s1.until("tarn status | grep 'because local accounts would get in' && zfs list tank/open/old")
+	s1.sh("tarn setup --leave --yes; zfs mount -a")
+	s1.sh(unmounted("/tank/open") + " && " + unmounted("/tank/open/old"))
 }
 
 // unmounted is a command that asks ZFS, since the cover of a mountpoint is a mount, too.

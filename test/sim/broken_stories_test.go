@@ -24,6 +24,12 @@ func (h *host) probeNFS(context.Context) error {
 	return nil
 }
 
+// refuseACLs takes a served dataset, which gets ACLs, and a host that cannot have them.
+func (w *world) refuseACLs(args []string) error {
+	w.machine(args[1]).host.noACLs.Store(true)
+	return w.serverOf(args[0]).host.pool.Load().Set(byTool, poolName+"/"+args[0], map[string]string{zfs.PropACLType: "posix"})
+}
+
 // setBack takes a host, an age, and the datasets that are younger. The pool returns to that time, like a restored machine's.
 func (w *world) setBack(args []string) error {
 	err := w.rollBack(args[:2])
@@ -116,6 +122,21 @@ func TestShareLeavesADeadNFSServerAndDoesNotReturn(t *testing.T) {
 		0s expect-problem SHARE_NOT_SERVED
 		0s nfs-down s2
 		100s expect-server a s2
+	`)
+}
+
+func TestCopyWithoutTheACLsTakesOverOnlyIfItIsNamed(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s tree a s1 s2 auto
+		0s calm
+		0s refuse-acls a/m s2
+		70s off s1
+		60s expect-no-server a
+		0s fail-over s1
+		20s expect-no-server a
+		0s force a s2
+		20s expect-server a/m s2
+		0s mend-disks
 	`)
 }
 

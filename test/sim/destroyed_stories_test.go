@@ -11,6 +11,7 @@ import (
 var expectations = []event{
 	{"idle-with-rpo", 0, nil, (*world).idleWithRPO},
 	{"expect-server", 0, nil, (*world).expectServer},
+	{"expect-no-server", 0, nil, (*world).expectNoServer},
 	{"expect-members", 0, nil, (*world).expectMembers},
 	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
 	{"expect-offers-taken", 0, nil, (*world).expectOffersTaken},
@@ -35,6 +36,13 @@ func (w *world) idleWithRPO(args []string) error {
 func (w *world) expectServer(args []string) error {
 	if w.serverOf(args[0]) != w.machine(args[1]) {
 		w.broken(settles, "%s does not serve %s", args[1], args[0])
+	}
+	return nil
+}
+
+func (w *world) expectNoServer(args []string) error {
+	if m := w.serverOf(args[0]); m != nil {
+		w.broken(settles, "%s serves %s", m.name, args[0])
 	}
 	return nil
 }

@@ -41,6 +41,7 @@ var faults = []event{
 	{"mend-links", 6, chooser.ifLinksAreCut, (*world).mendLinks},
 	{"lose-pool", 2, chooser.anyHost, (*world).losePool},
 	{"nfs-down", 0, chooser.anyHost, (*world).stopNFS},
+	{"refuse-acls", 0, nil, (*world).refuseACLs},
 	{"spoil-files", 0, nil, (*world).spoilFiles},
 	{"freeze", 2, chooser.hostAndPart, (*world).freeze},
 	{"mend-disks", 4, chooser.ifDisksFail, (*world).mendDisks},

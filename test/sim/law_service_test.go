@@ -239,7 +239,8 @@ func (s *service) noteDeparture(share *tarnv1.Share, f *shareFacts, served bool)
 			f.replicating[m] = &span{}
 		}
 		f.replicating[m].note(served && s.hosts[owner].led.holds() && s.hosts[m].led.holds() && s.w.linked(owner, m) && !s.w.hasSlowMember())
-		if f.replicating[m].lasts(learningTime) && f.confirmedBoot == owner.boots {
+		mayTakeOver := !m.host.noACLs.Load() // promotion.md: a copy with other permission properties does not
+		if f.replicating[m].lasts(learningTime) && f.confirmedBoot == owner.boots && mayTakeOver {
 			f.inSyncAt[m] = time.Now()
 		}
 	}

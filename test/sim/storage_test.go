@@ -42,6 +42,7 @@ type troubles struct {
 	busy      atomic.Bool // programs have files open, so that only a forced unmount succeeds
 	slow      atomic.Bool // unmounts take long
 	noNFS     atomic.Bool // the NFS server does not answer
+	noACLs    atomic.Bool // ZFS refuses to set acltype
 }
 
 // slowsReplication reports whether the host may fail to take, send or receive snapshots.
@@ -50,7 +51,7 @@ func (t *troubles) slowsReplication() bool {
 }
 
 func (t *troubles) any() bool {
-	return t.slowsReplication() || t.busy.Load() || t.slow.Load() || t.noNFS.Load()
+	return t.slowsReplication() || t.busy.Load() || t.slow.Load() || t.noNFS.Load() || t.noACLs.Load()
 }
 
 func (t *troubles) isAway(object string) bool {
@@ -115,7 +116,7 @@ func (w *world) plug([]string) error {
 // mendPools ends the troubles of a host's pools.
 func (w *world) mendPools(m *machine) {
 	h, pool := m.host, m.host.pool.Load()
-	for _, trouble := range []*atomic.Bool{&h.torn, &h.full, &h.busy, &h.slow, &h.noNFS} {
+	for _, trouble := range []*atomic.Bool{&h.torn, &h.full, &h.busy, &h.slow, &h.noNFS, &h.noACLs} {
 		trouble.Store(false)
 	}
 	pool.Enlarge()
@@ -153,6 +154,13 @@ func (w *world) openEngine(h *host) engine {
 func (e engine) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
 	all, err := e.Host.Pools(ctx)
 	return slices.DeleteFunc(all, func(p zfs.PoolStatus) bool { return e.troubles.isAway(p.Name) }), err
+}
+
+func (e engine) Set(ctx context.Context, name string, props map[string]string) error {
+	if _, asked := props[zfs.PropACLType]; asked && e.troubles.noACLs.Load() {
+		return &zfs.Error{Op: "set", Object: name, Class: zfs.ErrUnsupported}
+	}
+	return e.Host.Set(ctx, name, props)
 }
 
 func (e engine) Unmount(ctx context.Context, name string, force bool) error {

@@ -43,6 +43,8 @@ const (
 	FailoverObstacle_FAILOVER_OBSTACLE_SAME_ZONE        FailoverObstacle = 11
 	// Other hosts of the zone are lost, but that of the active replica reports.
 	FailoverObstacle_FAILOVER_OBSTACLE_OWNER_REPORTS FailoverObstacle = 12
+	// The replica would let in users whom the active replica keeps out.
+	FailoverObstacle_FAILOVER_OBSTACLE_UNPROTECTED FailoverObstacle = 13
 )
 
 // Enum value maps for FailoverObstacle.
@@ -61,6 +63,7 @@ var (
 		10: "FAILOVER_OBSTACLE_POOL_LOST",
 		11: "FAILOVER_OBSTACLE_SAME_ZONE",
 		12: "FAILOVER_OBSTACLE_OWNER_REPORTS",
+		13: "FAILOVER_OBSTACLE_UNPROTECTED",
 	}
 	FailoverObstacle_value = map[string]int32{
 		"FAILOVER_OBSTACLE_UNSPECIFIED":      0,
@@ -76,6 +79,7 @@ var (
 		"FAILOVER_OBSTACLE_POOL_LOST":        10,
 		"FAILOVER_OBSTACLE_SAME_ZONE":        11,
 		"FAILOVER_OBSTACLE_OWNER_REPORTS":    12,
+		"FAILOVER_OBSTACLE_UNPROTECTED":      13,
 	}
 )
 
@@ -4903,7 +4907,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x11RenewEndedRequest\x12\x10\n" +
 	"\x03csr\x18\x01 \x01(\fR\x03csr\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\fR\vcertificate\x12\x1c\n" +
-	"\tsignature\x18\x03 \x01(\fR\tsignature*\xd7\x03\n" +
+	"\tsignature\x18\x03 \x01(\fR\tsignature*\xfa\x03\n" +
 	"\x10FailoverObstacle\x12!\n" +
 	"\x1dFAILOVER_OBSTACLE_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cFAILOVER_OBSTACLE_NO_REPLICA\x10\x01\x12\x1f\n" +
@@ -4918,7 +4922,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1bFAILOVER_OBSTACLE_POOL_LOST\x10\n" +
 	"\x12\x1f\n" +
 	"\x1bFAILOVER_OBSTACLE_SAME_ZONE\x10\v\x12#\n" +
-	"\x1fFAILOVER_OBSTACLE_OWNER_REPORTS\x10\f2\x86\t\n" +
+	"\x1fFAILOVER_OBSTACLE_OWNER_REPORTS\x10\f\x12!\n" +
+	"\x1dFAILOVER_OBSTACLE_UNPROTECTED\x10\r2\x86\t\n" +
 	"\vHostService\x12-\n" +
 	"\aGetHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x12B\n" +
 	"\tListHosts\x12\x19.tarn.v1.ListHostsRequest\x1a\x1a.tarn.v1.ListHostsResponse\x120\n" +
