@@ -89,6 +89,9 @@ func (s *replicas) checkFailover(v *raftfsm.View, who gate.Caller, share *tarnv1
 		return gate.Refused(cause.NeedsConsent, "id",
 			"the active replica is lost, and the policy asks for a reason: send the header Tarn-Reason, or run `tarn promote %s --force --reason WHY`", target.GetId())
 	case who.May(rules, gate.ActForcePromote):
+		if why := s.newJudge(v).Unprotected(share, target); why != "" { // no plan has warned of that
+			return gate.Refused(cause.Failed, "id", "the active replica is lost, and replica %s does not take over: %s", target.GetId(), why)
+		}
 		return nil
 	case rules.NeedsSecond(gate.ActForcePromote):
 		return gate.Denied("the active replica is lost, and the policy asks for two people with %s", gate.ActForcePromote)

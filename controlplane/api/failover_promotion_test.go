@@ -16,6 +16,7 @@ func TestWhoMayFailOver(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy      string
 		behind      time.Duration // at the last contact
+		lacked      string        // the barrier
 		operator    bool
 		refusal     string
 		needsSecond bool
@@ -23,6 +24,8 @@ func TestWhoMayFailOver(t *testing.T) {
 		"a member, to a copy that was in sync": {},
 		"a member, to one that was behind":     {behind: time.Hour, refusal: "been in_sync"},
 		"an operator, to one that was behind":  {behind: time.Hour, operator: true},
+		"a member, to one that is too open":    {lacked: "/tank/ann", refusal: "let an operator"},
+		"an operator, to one that is too open": {lacked: "/tank/ann", operator: true, refusal: "local accounts"},
 		"the policy takes it away":             {policy: `"share_replica:fail_over": "!"`, operator: true, refusal: "share_replica:fail_over"},
 		"the policy forbids force":             {policy: `"share_replica:promote_forced": "!"`, behind: time.Hour, operator: true, refusal: "been in_sync"},
 		"the policy asks for a reason":         {policy: `"share_replica:promote_forced": {reason: required}`, refusal: "Tarn-Reason"},
@@ -39,6 +42,7 @@ func TestWhoMayFailOver(t *testing.T) {
 			s.report(owner, silence)
 			s.Soft.Report(&tarnv1.ReportRequest{HostId: target.GetHostId(), SessionId: "first", Sequence: 1, Full: true, Replicas: []*tarnv1.ReplicaReport{{
 				ReplicaId: target.GetId(), ShareId: share.GetId(), Ready: true, HeadGuid: 7, ObservedEpoch: 1, Lag: durationpb.New(silence + c.behind),
+				LackedBarrier: c.lacked,
 			}}}, time.Now())
 			who := s.Member("default")
 			if c.operator {

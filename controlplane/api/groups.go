@@ -13,7 +13,7 @@ import (
 
 // A share group is shown as its share, with the state of its worst member.
 
-// addWorstMember gives out, a copy of a group's share, the state and the lag of the worst copy beside it.
+// addWorstMember gives out, a copy of a group's share, the state, the lag and the lacks of the worst copy beside it.
 func (c *core) addWorstMember(v *raftfsm.View, group *tarnv1.Share, r, out *tarnv1.Replica, now time.Time) {
 	state, worst := v.WorstCopy(group, r)
 	owner, _ := v.Replica(group.GetFencing().GetOwnerReplicaId())
@@ -38,6 +38,10 @@ func (c *core) addWorstMember(v *raftfsm.View, group *tarnv1.Share, r, out *tarn
 		if p := own.GetComparing(); p != nil && p.GetWaitsFor() == "" {
 			out.Observed.Comparing = p
 		}
+		if len(out.GetObserved().GetDifferingProperties()) == 0 {
+			out.Observed.DifferingProperties = own.GetDifferingProperties()
+		}
+		out.Observed.LackedBarrier = cmp.Or(out.GetObserved().GetLackedBarrier(), own.GetLackedBarrier())
 		if own.GetLag().AsDuration() > out.GetObserved().GetLag().AsDuration() {
 			out.Observed.Lag, slowest = own.GetLag(), m
 		}

@@ -78,7 +78,9 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		text.why, text.remedy = display.Difference(last), "promote another replica, or run `tarn replica mend "+r.view.Promotable(rep)+"` first"
 	case flaw == flawProperties:
 		text.why = "the replica does not have the share's " + strings.Join(report.GetDifferingProperties(), ", ") + ", so that the wrong people could use its files"
-		text.remedy = "`tarn replica show " + rep.GetId() + "` says why, and `tarn promote " + r.view.Promotable(rep) + " --force --reason WHY` accepts it"
+		text.remedy = "`tarn replica show " + rep.GetId() + "` says why, and " + r.forceCommand(s, rep) + " accepts it"
+	case flaw == flawTooOpen && r.ownerLost(s): // the copy's report is then about its source
+		text.remedy = "after " + r.forceCommand(s, rep) + ", " + text.remedy
 	case flaw == flawAhead:
 		text.why, text.remedy = "the replica is ahead", RollbackAdvice(r.view.Promotable(rep))
 	case flaw == flawEvacuated && operator:
@@ -101,6 +103,15 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		}
 	}
 	return text.why, cmp.Or(text.remedy, "`tarn replica show "+rep.GetId()+"` says why")
+}
+
+// forceCommand returns the command of a forced promotion that needs no further flag.
+func (r *round) forceCommand(s *shareFacts, rep *tarnv1.Replica) string {
+	flags := "--force --reason WHY"
+	if r.ownerLost(s) && r.needsAttestation(s, "") {
+		flags += " --attest-host-is-down"
+	}
+	return "`tarn promote " + r.view.Promotable(rep) + " " + flags + "`"
 }
 
 // whyNot returns the description of the gravest of a replica's flaws, which any user of the share may read.

@@ -126,6 +126,16 @@ func (j Judge) Refusal(share *tarnv1.Share, target *tarnv1.Replica, force, opera
 	return why + "; nothing was stopped: " + remedy, found.reason()
 }
 
+// Unprotected returns why a copy would let in users whom the active replica keeps out, with the remedy, or "".
+func (j Judge) Unprotected(share *tarnv1.Share, target *tarnv1.Replica) string {
+	s := j.r.facts(share)
+	found := j.r.flawsOf(s, target) & unprotected
+	if found == 0 {
+		return ""
+	}
+	return j.r.advise(s, target, found)
+}
+
 // Unproven reports whether a replica has to be compared before a planned promotion may stop its owner.
 func (j Judge) Unproven(share *tarnv1.Share, target *tarnv1.Replica) bool {
 	return j.r.flawsOf(j.r.facts(share), target)&flawUnproven != 0
@@ -134,7 +144,7 @@ func (j Judge) Unproven(share *tarnv1.Share, target *tarnv1.Replica) bool {
 // WasInSync reports whether a copy was in_sync at the last contact with its lost owner. A failover to it then loses no
 // more than the RPO.
 func (j Judge) WasInSync(share *tarnv1.Share, target *tarnv1.Replica) bool {
-	const outOfSync = unsound | flawNoData | flawFailed | flawUnavailable | flawProperties | flawUnproven | flawAhead | flawNoBase |
+	const outOfSync = unsound | flawNoData | flawFailed | flawUnavailable | unprotected | flawUnproven | flawAhead | flawNoBase |
 		flawLacksMember | flawNoInstant | flawLacksSnapshot
 	s, rpo := j.r.facts(share), assignment.RPO(share)
 	age, known := j.r.behindAll(s, target)

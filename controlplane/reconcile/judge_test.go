@@ -86,7 +86,7 @@ func TestAllFailoversPreferTheFlawlessCopy(t *testing.T) {
 }
 
 func TestFailoverOfAHostLeavesACopyThatWouldLetOthersIn(t *testing.T) {
-	for name, remedy := range map[string]string{"too open": "`tarn status`", "no ACLs": "--force --reason WHY"} {
+	for name, remedy := range map[string]string{"too open": "WHY`, `tarn status`", "no ACLs": "WHY` accepts it"} {
 		w := standbyWorld(t, "b")
 		spoilers[name].spoil(w)
 		w.hosts["a"].cut = true
@@ -94,6 +94,10 @@ func TestFailoverOfAHostLeavesACopyThatWouldLetOthersIn(t *testing.T) {
 		plan := ForeseeHost(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), "a").Shares[0]
 		if plan.Target != nil || !strings.Contains(plan.Obstacle, remedy) || plan.Obstacles[0] != tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNPROTECTED {
 			t.Errorf("%s: %+v", name, plan)
+		}
+		j, share := w.judge()
+		if why := j.Unprotected(share, w.replicaOn("s", "b")); !strings.Contains(why, remedy) || j.WasInSync(share, w.replicaOn("s", "b")) {
+			t.Errorf("%s: Manila's failover is not refused: %q", name, why)
 		}
 	}
 }

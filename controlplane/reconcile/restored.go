@@ -183,9 +183,6 @@ func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 	const deleted = "an operator, because the replica that it was reading has been deleted; "
 	giveUp := "end this recovery with `tarn share delete " + s.GetId() + " --force`"
 	if source, exists := r.view.Replica(s.fencing.GetRecoveringFrom()); exists {
-		if s.report(s.owner()).GetLackedBarrier() != "" {
-			return "an operator, because local accounts would get in; `tarn replica show " + s.owner() + "` has the remedy"
-		}
 		text := "its data, from the copy " + r.describeReplica(s, source.GetId(), detail)
 		if r.missesLentCopy(s.Share) {
 			return text + ", which that host cannot find; if the copy has been deleted, " + giveUp
@@ -194,6 +191,9 @@ func (r *round) describeRecovery(s *shareFacts, detail bool) string {
 			if r.missesLentCopy(m) {
 				return text + ", in which that host cannot find the member " + m.GetMemberName() + "; if that has been deleted, " + giveUp
 			}
+		}
+		if owner, ok := s.ownerReplica(); ok && r.flawsOf(s, owner)&flawTooOpen != 0 {
+			return "an operator, because local accounts would get in; `tarn status` has the remedy"
 		}
 		return text
 	}

@@ -65,6 +65,22 @@ func localAccounts(s *site, s1, s2 *server) {
 	s1.sh(unmounted("/tank/open") + " && " + unmounted("/tank/open/old"))
 }
 
+// takeoverByAnOpenCopy loses the server on which a directory keeps accounts out, and follows the advice.
+func takeoverByAnOpenCopy(s *site, s1, s2 *server) {
+	s1.sh("zfs create -p tank/bob/mail; echo secret >/tank/bob/mail/file; chmod 700 /tank/bob")
+	s2.sh("zfs create tank/bob")
+	s1.sh("tarn replicate tank/bob/mail --to s2")
+	s2.until("tarn status | grep -F 'chmod go= /tank/bob'")
+	s1.off()
+	s2.until("tarn takeover --s1-is-off --yes 2>&1 | tee /root/said; grep 'mail: s2: local accounts would reach it' /root/said")
+	s2.takesWrites("/tank/home")
+	advised := s2.sh("grep -o 'tarn promote [^`]*' /root/said | tail -1 | tr -d '\\n'")
+	s.says(s2.sh(advised+" --yes --no-wait 2>&1"), "NOT SERVED", "whom /tank/bob keeps out")
+	s2.until("tarn status | grep 'does not mount it.*chmod go= /tank/bob'")
+	s2.sh(unmounted("/tank/bob/mail") + "; chmod go= /tank/bob")
+	s2.until("grep secret /tank/bob/mail/file && touch /tank/bob/mail/new")
+}
+
 // unmounted is a command that asks ZFS, since the cover of a mountpoint is a mount, too.
 func unmounted(dir string) string {
 	return "zfs list -H -o mountpoint,mounted | grep -x '" + dir + ".no'"

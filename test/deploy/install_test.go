@@ -20,7 +20,8 @@ func TestInstall(t *testing.T) {
 	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs, "trees": trees, "small trees": smallTrees,
 		"history": keptHistory, "leaving": leaving, "lost zone": lostZone, "maintenance": maintenance,
 		"cut promotion": cutPromotion, "destroyed member": destroyedMember, "new network": newNetwork, "new system": newSystem, "full system disk": fullSystemDisk, "copies of others": copiesOfOthers,
-		"clone": clonedServer, "clone without a node": clonedStorageHost, "cable": directCable, "NAT": behindNAT, "local accounts": localAccounts}
+		"clone": clonedServer, "clone without a node": clonedStorageHost, "cable": directCable, "NAT": behindNAT, "local accounts": localAccounts,
+		"open copy": takeoverByAnOpenCopy}
 	fresh := map[string]func(*site){"offsite": offsite, "from syncoid": fromSyncoid, "new disks": newDisks, "second pool": secondPool, "seeded disk": seededDisk, "pulled copy": pulledCopy, "readme": readme, "backup": backupOfAPool, "disk alone": diskAlone, "rotten disk": rottenDisk,
 		"drained tree": drainedTree, "new backup server": newBackupServer, "two backups": twoBackups, "comparisons": comparisons,
 		"gossip": gossipRing, "gossip with a closed port": closedGossipPort, "gossip later": laterRing}

@@ -30,6 +30,15 @@ func (w *world) refuseACLs(args []string) error {
 	return w.serverOf(args[0]).host.pool.Load().Set(byTool, poolName+"/"+args[0], map[string]string{zfs.PropACLType: "posix"})
 }
 
+// expectNoACLs takes a share and a host, and demands that its copy there is shown without the ACLs.
+func (w *world) expectNoACLs(args []string) error {
+	shown, err := ask(w, w.api.Replicas.GetReplica, &tarnv1.GetRequest{Id: w.replicaNamed(args).GetId()})
+	if differing := shown.GetObserved().GetDifferingProperties(); !slices.Contains(differing, zfs.PropACLType) {
+		w.broken(statementsAreTrue, "the copy is said to lack %q", differing)
+	}
+	return err
+}
+
 // setBack takes a host, an age, and the datasets that are younger. The pool returns to that time, like a restored machine's.
 func (w *world) setBack(args []string) error {
 	err := w.rollBack(args[:2])
@@ -133,7 +142,9 @@ func TestCopyWithoutTheACLsTakesOverOnlyIfItIsNamed(t *testing.T) {
 		70s off s1
 		60s expect-no-server a
 		0s fail-over s1
+		0s promote-or-fail-over a s2
 		20s expect-no-server a
+		0s expect-no-acls a s2
 		0s force a s2
 		20s expect-server a/m s2
 		0s mend-disks

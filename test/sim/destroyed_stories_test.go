@@ -12,6 +12,7 @@ var expectations = []event{
 	{"idle-with-rpo", 0, nil, (*world).idleWithRPO},
 	{"expect-server", 0, nil, (*world).expectServer},
 	{"expect-no-server", 0, nil, (*world).expectNoServer},
+	{"expect-no-acls", 0, nil, (*world).expectNoACLs},
 	{"expect-members", 0, nil, (*world).expectMembers},
 	{"expect-no-failure", 0, nil, (*world).expectNoFailure},
 	{"expect-offers-taken", 0, nil, (*world).expectOffersTaken},
