@@ -15,9 +15,9 @@ func MayStand(s *tarnv1.Share) bool {
 // SERVE can be cleared only by way of ENDING. No change is accepted during a promotion, which may
 // already rely on the expiry of a lease.
 func (tx *txn) changeIsolation(t *raftv1.ShareTransition) bool {
-	s, ok := tx.s.Share(t.GetId())
+	s, _ := tx.s.Share(t.GetId())
 	f, c := s.GetFencing(), t.GetIsolation()
-	if !ok || f == nil || isFencing(s) || f.GetIsolationChanges() != c.GetExpectedChanges() || f.GetEpoch() != c.GetExpectedEpoch() {
+	if f == nil || isFencing(s) || f.GetIsolationChanges() != c.GetExpectedChanges() || f.GetEpoch() != c.GetExpectedEpoch() {
 		return false
 	}
 	if c.GetTo() == tarnv1.OnIsolation_ON_ISOLATION_UNSPECIFIED && f.GetOnIsolation() != tarnv1.OnIsolation_ON_ISOLATION_ENDING {

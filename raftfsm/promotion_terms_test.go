@@ -39,6 +39,12 @@ func (sc *scene) prepared(op string) *tarnv1.Preparation {
 
 func (sc *scene) reverting() { sc.share.ResizeStatus = tarnv1.Status_STATUS_REVERTING }
 
+// withAddressElsewhere gives the share an address from a pool of another zone.
+func (sc *scene) withAddressElsewhere() {
+	mutable(sc.own, &sc.s.addressPools).put(&tarnv1.AddressPool{Id: "p", Name: "p", AvailabilityZones: []string{"elsewhere"}})
+	sc.share.ExtraSpecs[extraspec.AddressPoolKey] = "p"
+}
+
 // withSnapshot adds a snapshot. Its instance on the target has the status, unless that is zero.
 func (sc *scene) withSnapshot(guid uint64, onTarget tarnv1.Status) *tarnv1.Snapshot {
 	snap := &tarnv1.Snapshot{Id: "snap", ShareId: "s", Guid: guid}
@@ -106,6 +112,9 @@ func TestTermsOfANewPromotion(t *testing.T) {
 		{"to a host that is down", func(sc *scene, _ cmd) { sc.targetHost.State = down }, "is down"},
 		{"the same by force", func(sc *scene, c cmd) { sc.targetHost.State, c.Mode = down, forced }, changesShare},
 		{"the same in the first version", func(sc *scene, _ cmd) { sc.targetHost.State, sc.s.minVersion = down, baseVersion }, changesShare},
+		{"to a host that clients do not reach", func(sc *scene, _ cmd) { sc.withAddressElsewhere() }, "would not reach"},
+		{"the same by force", func(sc *scene, c cmd) { sc.withAddressElsewhere(); c.Mode = forced }, changesShare},
+		{"the same after its preparation", func(sc *scene, _ cmd) { sc.withAddressElsewhere(); sc.prepared("op") }, changesShare},
 		{"out of sync", func(sc *scene, _ cmd) { sc.target.ReplicaState = outOfSync }, "replica_state: "},
 		{"the same by an operator", func(sc *scene, c cmd) { sc.target.ReplicaState, c.AllowOutOfSync = outOfSync, true }, changesShare},
 		{"failed", func(sc *scene, _ cmd) { sc.target.Status = tarnv1.Status_STATUS_ERROR }, "status: "},

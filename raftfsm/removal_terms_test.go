@@ -196,3 +196,48 @@ func TestOnlyAnUncheckedLossIsStated(t *testing.T) {
 		{"one that has been voided meanwhile", func(sc *scene, _ cmd) { sc.share.UncheckedLosses = nil }, "is dropped"},
 	})
 }
+
+func TestVerdictOnAMembersLossIsItsGroups(t *testing.T) {
+	type cmd = *tarnv1.Share
+	var group cmd
+	isNoted := func(sc *scene) bool {
+		after, _ := sc.s.Share("g")
+		return after.GetFencing().GetLoss().GetVerdict() == tarnv1.LossVerdict_LOSS_VERDICT_CERTAIN
+	}
+	isUntouched := func(sc *scene) bool { after, _ := sc.s.Share("g"); return after == group }
+	play[cmd]{
+		usual: func(sc *scene) cmd {
+			sc.withLoss()
+			sc.share.GroupId, sc.share.MemberName = "g", "m"
+			group = &tarnv1.Share{Id: "g", Losses: []*tarnv1.Loss{{Report: someLoss()}}, Fencing: &tarnv1.Fencing{Loss: someLoss()}}
+			return group
+		},
+		apply: func(tx *txn, group cmd) *Error {
+			mutable(tx.own, &tx.s.shares).put(group)
+			member, _ := tx.s.Share("s")
+			all := func(*tarnv1.Loss) bool { return true }
+			tx.endLosses(member, all, all)
+			return nil
+		},
+	}.effects(t, []effect[cmd]{
+		{"as usual", nil, isNoted},
+		{"not in 0.9", func(sc *scene, _ cmd) { sc.s.minVersion = Version14 }, isUntouched},
+		{"not for a share that is no member", func(sc *scene, _ cmd) { sc.share.MemberName = "" }, isUntouched},
+		{"not if the group has no such loss", func(_ *scene, group cmd) { group.Losses = nil }, isUntouched},
+	})
+}
+
+func TestOnlyTheRetiredReplicaGetsARemovalCheck(t *testing.T) {
+	n := world(t)
+	n.replicated("s", "readable")
+	sc := newScene(n.f.View().state)
+	sc.putReplica(&tarnv1.Replica{Id: "s-r3", ShareId: "s", Status: deleting})
+	if _, err := sc.retire(sc.share, sc.target, false); err != nil {
+		t.Fatal(err)
+	}
+	for id, want := range map[string]bool{"s-r1": false, "s-r2": true, "s-r3": false} {
+		if r, _ := sc.s.Replica(id); (r.GetRemovalCheck() != nil) != want {
+			t.Errorf("%s has one: %t", id, !want)
+		}
+	}
+}

@@ -268,8 +268,8 @@ func (tx *txn) ownerLostNothing(f *tarnv1.Fencing) bool {
 }
 
 func (tx *txn) returnToOwner(s *tarnv1.Share) *tarnv1.Share {
-	target, ok := tx.s.Replica(s.GetFencing().GetTargetReplicaId())
-	if ok && target.GetStatus() == tarnv1.Status_STATUS_REPLICATION_CHANGE {
+	target, _ := tx.s.Replica(s.GetFencing().GetTargetReplicaId())
+	if target.GetStatus() == tarnv1.Status_STATUS_REPLICATION_CHANGE {
 		tx.setStatus(target, tarnv1.Status_STATUS_AVAILABLE)
 	}
 	owner, _ := tx.owner(s)

@@ -36,6 +36,29 @@ func TestEndedLeaseHasNoDeadline(t *testing.T) {
 	}
 }
 
+func TestDeadlineIsTheEarliestEnd(t *testing.T) {
+	h := NewGrants(0)
+	for i := range time.Duration(100) { // a map has no order
+		h.byReplica[i.String()] = grant{until: time.Minute + i}
+	}
+	for range 10 {
+		if at, _ := h.deadline(0); at != time.Minute {
+			t.Fatalf("it is %s", at)
+		}
+	}
+}
+
+func TestRightIsALeaseOrStands(t *testing.T) {
+	k := &Keeper{grants: NewGrants(0)}
+	k.grants.byReplica = map[string]grant{"leased": {sent: 2, until: 9}, "standing": {standing: true}, "voided": {until: 9}}
+	k.grants.fresh = 1
+	for id, want := range map[string]bool{"leased": true, "standing": true, "voided": false, "unknown": false} {
+		if _, has := k.Right(id); has != want {
+			t.Errorf("%s: %t", id, has)
+		}
+	}
+}
+
 func TestPledgesDoNotExtendAReleasedLease(t *testing.T) {
 	g := newPledgedGroup()
 	g.pass(20)

@@ -52,3 +52,10 @@ func TestAnotherRightIsAskedForInFull(t *testing.T) {
 		}
 	}
 }
+
+func TestFirstRenewalIsFullAlsoWithoutShares(t *testing.T) {
+	var last LastGrant
+	if _, again, err := last.Renew(t.Context(), &revisedLeader{revision: []byte("a")}, &tarnv1.RenewLeaseRequest{}); again || err != nil {
+		t.Errorf("it needs another: %t, %v", again, err)
+	}
+}

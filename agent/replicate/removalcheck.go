@@ -107,14 +107,20 @@ func (w *Worker) foreignChild(ctx context.Context, a *tarnv1.Assignment, maxAge 
 		if d.Local(naming.MarkReplica) != "" || d.Local(naming.MarkContainer) != "" {
 			continue
 		}
-		like, err := empty()
-		seemsEmpty := err == nil && !inventory.MayHaveFiles(d, like.Referenced) && d.SnapshotsUsed == 0
-		if !inventory.IsContainer(d) || !seemsEmpty && !strings.EqualFold(d.Local(naming.Exclude), naming.ExcludeFiles) {
+		if !isEmptyContainer(d, empty) {
 			return foreignChild{name: d.Name}
 		}
 		found = foreignChild{name: d.Name, allEmpty: true}
 	}
 	return found
+}
+
+// isEmptyContainer reports whether d is a container whose files need no copy, or that seems to have none. empty returns a
+// dataset of its pool that has none.
+func isEmptyContainer(d zfs.Dataset, empty func() (zfs.Dataset, error)) bool {
+	like, err := empty()
+	seemsEmpty := err == nil && !inventory.MayHaveFiles(d, like.Referenced) && d.SnapshotsUsed == 0
+	return inventory.IsContainer(d) && (seemsEmpty || strings.EqualFold(d.Local(naming.Exclude), naming.ExcludeFiles))
 }
 
 // heldSnapshot returns SnapshotList.held_snapshot. If the listing fails it finds none: ZFS destroys no held snapshot anyway.

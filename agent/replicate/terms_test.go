@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -55,6 +56,7 @@ func TestTermsOfAForkThatMayBeEmpty(t *testing.T) {
 		{"a user's snapshot", lastIs(naming.UserPrefix+"u", 0), false},
 		{"another tool's, from after the takeover", lastIs("hourly", time.Second), true},
 		{"from before it", lastIs("hourly", -time.Second), false},
+		{"a marked state from after it", lastIs("consistent.2027-01-15_08-00-01Z", time.Second), false},
 		{"from after an earlier takeover", func(s *state) { lastIs("hourly", time.Second)(s); s.a.Lineage[1].Epoch = 2 }, false},
 		{"a takeover without a time", func(s *state) { lastIs("hourly", time.Second)(s); s.a.Lineage[1].At = nil }, false},
 		{"one that an off-site host has taken in", func(s *state) { s.f.taken = 2 }, false},
@@ -119,6 +121,9 @@ func TestTermsOfASnapshotList(t *testing.T) {
 		{"under another name", func(s *state) { s.f.away = "p/elsewhere" }, false},
 		{"half put aside", func(s *state) { s.f.moved = &zfs.Dataset{} }, false},
 	})
+	if list := (&Worker{}).snapshotList(); list != nil {
+		t.Errorf("before the first look it reports %v", list)
+	}
 	checkTerms(t, looked, func(s *state) bool { return len(*listed(s)) > 0 }, []term{
 		{"a copy has snapshots", nil, true},
 		{"its dataset is missing", func(s *state) { s.f.ds = nil }, false},
@@ -163,5 +168,86 @@ func TestTermsOfTheReturnOfChildren(t *testing.T) {
 		{"that is another share's", func(s *state) { s.f.marks.Share = "other" }, false},
 		{"it is in no tree", func(s *state) { s.a.GroupId = "" }, false},
 		{"it is not claimed", func(s *state) { s.place.granted = false }, false},
+	})
+}
+
+func TestTermsOfAClosedOwner(t *testing.T) {
+	checkTerms(t, asOwner, (*state).closed, []term{
+		{"unmounted and read-only", nil, true},
+		{"without a dataset", func(s *state) { s.f.ds = nil }, false},
+		{"the source of a backup", func(s *state) { s.a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE }, false},
+		{"with a lease", func(s *state) { s.lease = true }, false},
+		{"mounted", func(s *state) { s.f.ds.Mounted = true }, false},
+		{"writable", func(s *state) { s.f.ds.ReadOnly = false }, false},
+		{"its log is yet to be read", func(s *state) { s.opened = false }, false},
+	})
+}
+
+func TestTermsOfAHeadThatServesAsTheFinalSnapshot(t *testing.T) {
+	usual := func(s *state) { asOwner(s); s.a.Role, s.a.ReusesHead = tarnv1.Role_ROLE_FENCED, true }
+	checkTerms(t, usual, (*state).final, []term{
+		{"an unchanged dataset", nil, true},
+		{"the leader wants a new one", func(s *state) { s.a.ReusesHead = false }, false},
+		{"its log is yet to be read", func(s *state) { s.opened = false }, false},
+		{"it is written", func(s *state) { s.f.ds.Written = 1 }, false},
+		{"the head is another tool's", func(s *state) { s.f.versions[0].Name = "hourly" }, false},
+	})
+}
+
+// answering is a ZFS that has any snapshot and hold that it is asked for.
+type answering struct {
+	Engine
+	snapshot zfs.Version
+	hold     string
+}
+
+func (answering) Snapshot(context.Context, ...string) error { return nil }
+
+func (e answering) Named(context.Context, ...string) ([]zfs.Version, error) {
+	return []zfs.Version{e.snapshot}, nil
+}
+
+func (e answering) Holds(context.Context, string) ([]zfs.Hold, error) {
+	return []zfs.Hold{{Tag: e.hold}}, nil
+}
+
+func TestFinalSnapshotOfAnotherDatasetDoesNotCount(t *testing.T) {
+	for owner, counts := range map[string]bool{"r": true, "renamed": false} {
+		w := &Worker{s: *stateFor(tarnv1.Role_ROLE_FENCED, 3, inventory.Marks{Role: inventory.RolePrimary}, nil), catalog: inventory.Catalog{Replica: "r"}}
+		w.cfg = Config{Team: &Team{}, Engine: answering{snapshot: zfs.Version{GUID: 2, Owner: owner}}}
+		if err := w.finalSnapshot(t.Context()); (err == nil) != counts {
+			t.Errorf("a snapshot of %s: %v", owner, err)
+		}
+	}
+}
+
+func TestOnlyTheHoldOfAnotherProgramKeepsACopy(t *testing.T) {
+	for tag, keeps := range map[string]bool{"backup": true, naming.HoldLast + "r": false, naming.HoldDivergent: false, ".send-1-0": false} {
+		w := &Worker{cfg: Config{Engine: answering{hold: tag}}}
+		if held := w.heldSnapshot(t.Context(), zfs.History{version(1, "a", 1)}); (held != "") != keeps {
+			t.Errorf("%s holds %q", tag, held)
+		}
+	}
+}
+
+func TestTermsOfAnEmptyContainer(t *testing.T) {
+	const emptyBytes = 24 << 10
+	var unknown error
+	usual := func(s *state) {
+		s.f.ds, unknown = &zfs.Dataset{Name: "p/r/child", CanMount: "off", Referenced: emptyBytes}, nil
+	}
+	hasFiles := func(s *state) { s.f.ds.Referenced *= 2 }
+	checkTerms(t, usual, func(s *state) bool {
+		return isEmptyContainer(*s.f.ds, func() (zfs.Dataset, error) { return zfs.Dataset{Referenced: emptyBytes}, unknown })
+	}, []term{
+		{"it was never mounted", nil, true},
+		{"it is mounted", func(s *state) { s.f.ds.Mounted = true }, false},
+		{"it has files", hasFiles, false},
+		{"that need no copy", func(s *state) {
+			hasFiles(s)
+			s.f.ds.User = zfs.Properties{naming.Exclude: {Value: naming.ExcludeFiles, Source: zfs.SourceLocal}}
+		}, true},
+		{"its snapshots have some", func(s *state) { s.f.ds.SnapshotsUsed = 1 }, false},
+		{"the size of an empty one is unknown", func(*state) { unknown = errors.New("hung") }, false},
 	})
 }

@@ -227,3 +227,12 @@ func TestClaimedSnapshotsLeaveTheNewestOwn(t *testing.T) {
 		t.Errorf("destroys %v", got)
 	}
 }
+
+func TestOnlyTheLateStepOfAPeerCountsAsAway(t *testing.T) {
+	for tag, isAway := range map[string]bool{naming.HoldStep + "peer": true, naming.HoldLast + "peer": false, naming.HoldStep + "other": false} {
+		in := input{self: "self", peers: []string{"peer"}, tags: map[string][]string{"a": {tag}}, late: map[release]bool{{tag, "a"}: true}}
+		if held, away := in.judgeHolds(version(1, "a", 1), false, &verdict{}); (len(away) > 0) != isAway || (len(held) > 0) == isAway {
+			t.Errorf("%s: held for %v, and away are %v", tag, held, away)
+		}
+	}
+}

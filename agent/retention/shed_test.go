@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -60,4 +61,30 @@ func TestShedStatesOutlastTheCopysPruning(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSnapshotBeforeAJumpStaysIfTimesAreOutOfOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		hours []time.Duration
+		want  []zfs.GUID
+	}{
+		"in order":            {[]time.Duration{0, 1, 100, 101}, nil},
+		"ahead, and set back": {[]time.Duration{0, 1, 100, 101, 2, 3}, []zfs.GUID{1, 3}},
+	} {
+		var judged []judgement
+		for i, hours := range c.hours {
+			judged = append(judged, judgement{of: zfs.Version{GUID: zfs.GUID(i), Creation: day.Add(hours * time.Hour)}})
+		}
+		if got := slices.Sorted(maps.Keys(beforeJumps(judged))); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
+func TestOnlyAKeptStateMayBeKeptAlone(t *testing.T) {
+	hourly := policy{rules: []keepRule{{upTo: fullDay, every: time.Hour}}}
+	all := taken(day.Add(10*time.Minute), day.Add(20*time.Minute), day.Add(70*time.Minute))
+	if alone := hourly.mayKeepAlone(policy{}, all, day.Add(2*time.Hour)); alone[all[0].GUID] || !alone[all[1].GUID] {
+		t.Errorf("they are %v", alone)
+	}
 }

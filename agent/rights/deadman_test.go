@@ -3,6 +3,8 @@ package rights
 import (
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,6 +46,18 @@ func TestFailedFenceIsReportedForADayAfterItsEnd(t *testing.T) {
 			t.Errorf("a day later: %v", l.fenceFailure())
 		}
 	})
+}
+
+func TestWhoConfiguresTheDeadman(t *testing.T) {
+	for socket, byAgent := range map[string]bool{"": true, "/run/helper": false} {
+		l := &Holder{cfg: Settings{DataDir: t.TempDir(), DeadmanCommand: []string{"unused"}, Helper: conf.HelperConfig{Socket: socket}}}
+		if _, err := l.openDeadman(nil); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(filepath.Join(l.cfg.DataDir, wire.BackingFile)); (err == nil) != byAgent {
+			t.Errorf("with the helper %q: %v", socket, err)
+		}
+	}
 }
 
 func TestHostWithoutADeadman(t *testing.T) {

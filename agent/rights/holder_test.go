@@ -191,3 +191,15 @@ func TestWhichEndpointsHaveAnEnd(t *testing.T) {
 		{"a standing right", with(hasAddress, func(h *oneReplica) { h.right.Standing = true }), false},
 	})
 }
+
+func TestRightOfAnEarlierBootWaitsForALeader(t *testing.T) {
+	wakesAfter := func(wait time.Duration, state Admission) bool {
+		l, h := hostWith(t)
+		l.admission.state = state
+		l.saved = &savedRights{keeper: l.keeper, files: map[string]rightFile{"r": {right: *h.right, as: h.as, dormant: true}}}
+		return len(l.UseDormantIfAlone(time.Now().Add(wait), time.Now().Add(24*time.Hour))) > 0
+	}
+	if alone, early, refused := wakesAfter(-time.Hour, Unheard), wakesAfter(time.Hour, Unheard), wakesAfter(-time.Hour, Refused); !alone || early || refused {
+		t.Errorf("it is used after the wait: %t, before its end: %t, after a refusal: %t", alone, early, refused)
+	}
+}

@@ -78,6 +78,32 @@ func TestSealWaitsForThePledgeAndTheStart(t *testing.T) {
 	})
 }
 
+func TestCopyRepeatsWhetherItsOwnerServes(t *testing.T) {
+	for _, served := range []bool{true, false} {
+		c := newPledgingCopy()
+		c.pledge("h", "m", stream.Question{Owner: "owner", Copy: "copy", Epoch: 2, Wait: time.Minute, Served: served})
+		if said := c.describe(c.as, c.seen); !said.GetRuns() || said.GetOwnerServes() != served {
+			t.Errorf("of an owner that serves (%t) it says %v", served, said)
+		}
+	}
+}
+
+func TestWhichReplicaHasDataAfterAPledge(t *testing.T) {
+	for name, c := range map[string]struct {
+		said *tarnv1.ReplicaReport
+		want bool
+	}{
+		"an owner":           {&tarnv1.ReplicaReport{Writable: true}, true},
+		"a newer copy":       {&tarnv1.ReplicaReport{Lag: durationpb.New(time.Second)}, true},
+		"an older one":       {&tarnv1.ReplicaReport{Lag: durationpb.New(24 * time.Hour)}, false},
+		"one of unknown age": {&tarnv1.ReplicaReport{}, false},
+	} {
+		if hasDataAfter(c.said, time.Now().Add(-time.Hour)) != c.want {
+			t.Errorf("%s: %t", name, !c.want)
+		}
+	}
+}
+
 func TestPledgesEndOnlyWithTheSeal(t *testing.T) {
 	for name, change := range map[string]func(*pledgingCopy){
 		"":                  func(*pledgingCopy) {},

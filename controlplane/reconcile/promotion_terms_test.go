@@ -446,3 +446,13 @@ func TestLagAgainstAFormerOwnerCountsFromTheEndOfItsEpoch(t *testing.T) {
 		{"the first one with a time", movedAgo(9*time.Hour, 0, time.Hour), "1h0m0s true"},
 	})
 }
+
+func TestPromotionThatHasEndedAfterTheBackupIsNotCancelled(t *testing.T) {
+	w := two(t)
+	w.restore(w.backup())
+	isRestored := func(sc *scene) { sc.view = w.fsm.View() }
+	tookOver := func(sc *scene) { sc.said("b").ObservedRole, sc.said("b").ObservedEpoch = tarnv1.Role_ROLE_ACTIVE, 2 }
+	playVariants(t, with(plannedPromotion, isRestored), answerOf((*round).revocable), []variant{
+		{"its target is a copy", nil, "true"}, {"it is active", with(tookOver), "false"},
+	})
+}
