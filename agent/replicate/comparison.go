@@ -94,6 +94,11 @@ func (s *state) comparisonNeed(now time.Time) verify.Need {
 	return verify.NeedNone
 }
 
+// hasWritesToPutAside reports whether a copy has sealed writes of its own, and the pull that finds them has not ended.
+func (s *state) hasWritesToPutAside() bool {
+	return strings.HasPrefix(s.f.versions.Newest().Name, naming.DivergentPrefix) && (s.wantPull || s.pulling)
+}
+
 // dropOutdatedComparison ends a comparison that is no longer wanted.
 func (w *Worker) dropOutdatedComparison() {
 	if c := w.comparer.running; c != nil && (c.goal != w.s.comparisonGoal() || w.s.comparisonNeed(time.Now()) == verify.NeedNone) {
@@ -121,7 +126,7 @@ func (w *Worker) startComparison(ctx context.Context) {
 	switch {
 	case w.cfg.Comparisons == nil, m.running != nil, need == verify.NeedNone, now.Before(m.retry.until):
 		return
-	case w.compare: // the copy may have been written since its newest snapshot
+	case w.compare, w.s.hasWritesToPutAside(): // the copy may have more than the snapshot that would be compared
 		return
 	case need == verify.NeedRoutine && (!inHours || !w.s.caughtUp):
 		return
