@@ -88,3 +88,30 @@ func TestOnlyAKeptStateMayBeKeptAlone(t *testing.T) {
 		t.Errorf("they are %v", alone)
 	}
 }
+
+func TestHowMuchARankSheds(t *testing.T) {
+	for name, c := range map[string]struct {
+		rank    Rank
+		reasons []reason
+		shed    int
+	}{
+		"all recent ones":                  {RankRecent, []reason{{kind: whyRecent}}, 8},
+		"a quarter of a former policy":     {RankFormer, []reason{{kind: whyFormer}}, 2},
+		"a former policy not at first":     {RankRecent, []reason{{kind: whyFormer}}, 0},
+		"none that retention itself drops": {RankRecent, nil, 0},
+	} {
+		judged := slices.Repeat([]judgement{{of: version(1, "tarn.s.1.1", 0), reasons: c.reasons}}, 8)
+		if got := (Shortage{Rank: c.rank}).shed(judged, nil); len(got) != c.shed {
+			t.Errorf("%s: %d of 8 are shed, want %d", name, len(got), c.shed)
+		}
+	}
+}
+
+func TestBookmarkIsNoSuccessorOfAStateThatIsKeptAlone(t *testing.T) {
+	hourly := policy{rules: []keepRule{{upTo: fullDay, every: time.Hour}}}
+	all := taken(day.Add(10*time.Minute), day.Add(20*time.Minute), day.Add(70*time.Minute))
+	all[1].Kind = zfs.KindBookmark
+	if alone := hourly.mayKeepAlone(policy{}, all, day.Add(2*time.Hour)); !alone[all[0].GUID] || alone[all[1].GUID] {
+		t.Errorf("they are %v", alone)
+	}
+}
