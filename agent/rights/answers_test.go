@@ -76,3 +76,31 @@ func TestMeaningOfAnswers(t *testing.T) {
 		}
 	}
 }
+
+func TestOneRenewalOfACertificateOutweighsADenial(t *testing.T) {
+	if got := certificateAnswerOf([]error{wireError(connect.CodePermissionDenied, false), nil}); got != certificateAnswered {
+		t.Errorf("it means %d", got)
+	}
+}
+
+func TestTimeWithoutALeader(t *testing.T) {
+	for name, c := range map[string]struct {
+		silence, want time.Duration
+		refused       bool
+	}{
+		"the next renewal is not late yet": {silence: 3 * time.Second},
+		"it is late":                       {silence: 4 * time.Second, want: 4 * time.Second},
+		"a leader refuses the agent":       {silence: time.Minute, refused: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := &Holder{pledger: &pledger{started: time.Now().Add(-c.silence)}}
+			l.cfg.Lease.Renew = 2 * time.Second
+			if c.refused {
+				l.admission.refusedSince = time.Now()
+			}
+			if got := l.WithoutLeader(); got != c.want {
+				t.Errorf("%s: %v", name, got)
+			}
+		})
+	}
+}

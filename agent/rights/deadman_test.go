@@ -1,8 +1,10 @@
 package rights
 
 import (
+	"encoding/json"
 	"errors"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"testing"
@@ -83,4 +85,88 @@ func TestWatchdogHasToFireWithinTheWait(t *testing.T) {
 			t.Errorf("a wait of %v: %q", grace, why)
 		}
 	}
+}
+
+// fakeDeadman confirms each order, and reports the state of its backstop.
+type fakeDeadman struct{ trouble string }
+
+func (fakeDeadman) Wait() error { return nil }
+func (fakeDeadman) Kill()       {}
+
+func (d fakeDeadman) connect() (wire.Process, net.Conn) {
+	ours, theirs := net.Pipe()
+	go func() {
+		var order wire.Order
+		for orders := json.NewDecoder(ours); orders.Decode(&order) == nil; {
+			_ = wire.WriteLine(ours, wire.Answer{Sequence: order.Sequence, Backed: &wire.Backed{Trouble: d.trouble}})
+		}
+	}()
+	return d, theirs
+}
+
+func TestWhichHostHasADeadman(t *testing.T) {
+	for name, c := range map[string]struct {
+		cfg  Settings
+		want bool
+	}{
+		"no way to start one": {},
+		"a command":           {Settings{DeadmanCommand: []string{"unused"}}, true},
+		"a helper":            {Settings{Helper: conf.HelperConfig{Socket: "unused"}}, true},
+		"a connection":        {Settings{ConnectDeadman: fakeDeadman{}.connect}, true},
+	} {
+		l := &Holder{cfg: c.cfg}
+		l.cfg.DataDir, l.cfg.Logger = t.TempDir(), slog.New(slog.DiscardHandler)
+		if guard, err := l.openDeadman(nil); err != nil || (guard != nil) != c.want || l.DeadmanUp() {
+			t.Errorf("%s: the guard is %v, and up before its start: %t; %v", name, guard, l.DeadmanUp(), err)
+		}
+	}
+}
+
+func TestHelperStartsTheDeadmanOnlyWithASocketForIt(t *testing.T) {
+	for socket, want := range map[string]bool{"": false, "unused": true} {
+		if starts := startDeadman(conf.HelperConfig{DeadmanSocket: socket}) != nil; starts != want {
+			t.Errorf("with the socket %q: %t", socket, starts)
+		}
+	}
+}
+
+func TestClassOfARunningDeadman(t *testing.T) {
+	for name, c := range map[string]struct {
+		class, trouble string
+		timeout        time.Duration // the control plane waits for 10 s
+		want           tarnv1.FenceClass
+	}{
+		"a watchdog":                   {conf.ClassWatchdog, "", time.Second, tarnv1.FenceClass_FENCE_CLASS_WATCHDOG},
+		"one that does not work":       {conf.ClassWatchdog, "no device", time.Second, tarnv1.FenceClass_FENCE_CLASS_HELPER},
+		"one that fires too late":      {conf.ClassWatchdog, "", time.Minute, tarnv1.FenceClass_FENCE_CLASS_HELPER},
+		"a class that has no watchdog": {conf.ClassKernel, "", time.Minute, tarnv1.FenceClass_FENCE_CLASS_KERNEL},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newDiskHost(t)
+			h.cfg.Fence = conf.FenceConfig{Class: c.class, WatchdogTimeout: c.timeout}
+			h.cfg.ConnectDeadman = fakeDeadman{c.trouble}.connect
+			h.start("first boot")
+			h.l.keeper.Resume(lease.Right{Terms: lease.Terms{Copies: []lease.Copy{{}}, Wait: 10 * time.Second}})
+			runInBubble(t, h.l.RunDeadman)
+			if class, why := h.l.enforcedBy(); !h.l.DeadmanUp() || class != c.want || (why == "") != (class == h.l.Class()) {
+				t.Errorf("%s: %v: %q", name, class, why)
+			}
+		})
+	}
+}
+
+func TestFailedFenceIsReportedForAsLongAsItLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newDiskHost(t)
+		h.cfg.ConnectDeadman = fakeDeadman{}.connect
+		if h.start("first boot"); h.l.fenceFailure() != nil {
+			t.Errorf("before a failure: %v", h.l.fenceFailure())
+		}
+		target := wire.Target{Engine: conf.TargetAddress, Dataset: "tank/x"}
+		h.l.deadman.Inherit([]wire.Armed{{Target: target, Deadline: 1}})
+		h.l.fenced(target, errors.New("busy"))
+		if pass(25 * time.Hour); !h.l.fenceFailure().GetLasts() {
+			t.Errorf("a day later: %v", h.l.fenceFailure())
+		}
+	})
 }

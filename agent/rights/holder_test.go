@@ -19,7 +19,8 @@ import (
 type oneReplica struct {
 	Lease
 	Replicas
-	as *tarnv1.Assignment
+	as     *tarnv1.Assignment
+	report *tarnv1.ReplicaReport
 	// right is the last grant, or nil. It has ended unless held is set.
 	right    *lease.Right
 	held     bool
@@ -28,6 +29,7 @@ type oneReplica struct {
 
 func (h *oneReplica) Assignment(string) *tarnv1.Assignment    { return h.as }
 func (h *oneReplica) MountedAt(string) *tarnv1.Assignment     { return h.as }
+func (h *oneReplica) Report(string) *tarnv1.ReplicaReport     { return h.report }
 func (h *oneReplica) Assignments() []*tarnv1.Assignment       { return []*tarnv1.Assignment{h.as} }
 func (h *oneReplica) Held(string, string, uint64) bool        { return h.held }
 func (h *oneReplica) Arm(context.Context, []wire.Armed) error { return nil }

@@ -118,3 +118,69 @@ func TestPledgesEndOnlyWithTheSeal(t *testing.T) {
 		}
 	}
 }
+
+func TestAgeOfAPledgeInTheReport(t *testing.T) {
+	for name, c := range map[string]struct {
+		served    bool
+		age, want time.Duration
+	}{
+		"a fresh one to an owner that serves": {true, time.Second, 0},
+		"an older one":                        {true, 30 * time.Second, 30 * time.Second},
+		"a fresh one to an owner that fails":  {false, time.Second, time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPledgingCopy()
+			p.last["copy"] = pledge{time.Now().Add(-c.age), time.Now().Add(time.Second), c.served}
+			if got := p.describe(p.as, p.seen).GetAgo(); got == nil || got.AsDuration() != c.want {
+				t.Errorf("%s: %v", name, got)
+			}
+		})
+	}
+}
+
+func TestPromotedCopyReportsNoPledge(t *testing.T) {
+	c := newPledgingCopy()
+	c.asked()
+	c.as.Role = tarnv1.Role_ROLE_ACTIVE
+	if said := c.describe(c.as, c.seen); said.GetRuns() || said.GetAgo() != nil {
+		t.Error(said)
+	}
+}
+
+func TestWhichOwnerSaysThatItServes(t *testing.T) {
+	fails := func(h *oneReplica) { h.report = &tarnv1.ReplicaReport{Error: &tarnv1.ReplicaError{}} }
+	checkAnswers(t, func(l *Holder, _ *oneReplica) bool {
+		l.carriers.find = frontIsUnplugged // the first question does not wait for it
+		return l.serves("r")
+	}, []verdict{
+		{"one whose worker restarts", nil, true},
+		{"without a lease", with(leaseHasEnded), false},
+		{"with an error", with(fails), false},
+		{"writable in spite of it", with(fails, func(h *oneReplica) { h.report.Writable = true }), true},
+	})
+}
+
+func TestOnlyAnOwnerWithANewListAsksAtOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		role    tarnv1.Role
+		version string
+		asks    bool
+	}{
+		"an owner with a new list": {tarnv1.Role_ROLE_ACTIVE, "2", true},
+		"with the same list":       {tarnv1.Role_ROLE_ACTIVE, "1", false},
+		"a copy with a new list":   {tarnv1.Role_ROLE_SECONDARY, "2", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newDiskHost(t)
+			h.all[0].Pledge = &tarnv1.PledgeOrder{Version: "1"}
+			h.l.Follow(h.all)
+			runInBubble(t, h.l.keeper.Run)
+			before := h.renewals.Load()
+			h.l.refreshTerms([]*tarnv1.Assignment{{ReplicaId: "r", Role: c.role, Pledge: &tarnv1.PledgeOrder{Version: c.version}}})
+			synctest.Wait()
+			if asks := h.renewals.Load() > before; asks != c.asks {
+				t.Errorf("%s: it asks: %t", name, asks)
+			}
+		})
+	}
+}
