@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +39,7 @@ func TestTermsOfAForcedDeletion(t *testing.T) {
 	}.effects(t, []effect[cmd]{
 		{"an address that ends with a lease is free", nil, frees},
 		{"one that pledges keep is reserved", pledging, reserves},
+		{"also in a share network", func(sc *scene, r cmd) { pledging(sc, r); sc.share.ShareNetworkId = "n" }, reserves},
 		{"so is one with a standing right", standing, reserves},
 		{"that was not before version 13", func(sc *scene, r cmd) { standing(sc, r); sc.s.minVersion = Version12 }, frees},
 		{"the first was", func(sc *scene, r cmd) { pledging(sc, r); sc.s.minVersion = Version12 }, reserves},
@@ -142,6 +144,9 @@ func TestTermsOfPurgingADivergentCopy(t *testing.T) {
 	}}.effects(t, []effect[cmd]{
 		{"the copy and its loss go", nil, func(sc *scene) bool { return !isListed(sc) && hasNoLoss(sc) }},
 		{"a namesake on another host stays", func(sc *scene, o cmd) { o.HostId = sc.ownerHost.GetId() }, isListed},
+		{"a replica that no longer lists it stays as it is", func(sc *scene, o cmd) {
+			sc.target.DivergentCopies, sc.targetHost.Purges = nil, []*tarnv1.PurgeOrder{o}
+		}, func(sc *scene) bool { r, _ := sc.s.Replica("s-r2"); return r == sc.target }},
 		{"the loss of another epoch stays", func(_ *scene, o cmd) { o.Epoch = 2 }, hasLoss},
 		{"so does one of an unknown epoch", func(sc *scene, o cmd) { o.Epoch, sc.share.Losses[0].Report.EpochFrom = 0, 0 }, hasLoss},
 		{"so does that of another replica", func(sc *scene, _ cmd) { sc.share.Losses[0].ReplicaId = "s-r1" }, hasLoss},
@@ -238,6 +243,88 @@ func TestOnlyTheRetiredReplicaGetsARemovalCheck(t *testing.T) {
 	for id, want := range map[string]bool{"s-r1": false, "s-r2": true, "s-r3": false} {
 		if r, _ := sc.s.Replica(id); (r.GetRemovalCheck() != nil) != want {
 			t.Errorf("%s has one: %t", id, !want)
+		}
+	}
+}
+
+func TestTermsOfRetiringAReplica(t *testing.T) {
+	type cmd = *raftv1.DeleteReplica
+	isRecorded := func(sc *scene) bool { _, ok := sc.s.Replica("s-r2"); return ok }
+	isGone := func(sc *scene) bool { return !isRecorded(sc) }
+	play[cmd]{
+		apply: func(tx *txn, c cmd) *Error { return refusalOf(tx.deleteReplica(c)) },
+		usual: func(*scene) cmd { return &raftv1.DeleteReplica{Id: "s-r2", Automatic: true} },
+	}.effects(t, []effect[cmd]{
+		{"its record waits for the check", nil, isRecorded},
+		{"that of an off-site copy goes at once", func(sc *scene, _ cmd) { sc.target.Offsite = &tarnv1.Offsite{} }, isGone},
+		{"so does that of an orphan", func(_ *scene, c cmd) { c.Force = true }, isGone},
+		{"unless a mirror still names it", func(sc *scene, c cmd) {
+			sc.share.Mirror = &tarnv1.Mirror{Slots: []*tarnv1.MirrorSlot{
+				{ReplicaId: "s-r1", State: SlotComplete},
+				{ReplicaId: "s-r2", State: SlotLeaving},
+			}}
+			c.Force = true
+		}, isRecorded},
+	})
+}
+
+func TestAReinstatedReplicaGetsTheSnapshotsThatItLacks(t *testing.T) {
+	type cmd = *tarnv1.Replica
+	adds := func(sc *scene) bool { _, ok := sc.s.SnapshotInstance(derivedID("snap", "s-r2")); return ok }
+	addsNone := func(sc *scene) bool { return !adds(sc) }
+	play[cmd]{
+		apply: (*txn).reinstate,
+		usual: func(sc *scene) cmd { return sc.target },
+	}.effects(t, []effect[cmd]{
+		{"a new one is added", func(sc *scene, _ cmd) { sc.withSnapshot(7, 0) }, adds},
+		{"not one that it has", func(sc *scene, _ cmd) { sc.withSnapshot(7, available) }, addsNone},
+		{"nor one that is being deleted", func(sc *scene, _ cmd) { sc.withSnapshot(7, 0).Deleting = true }, addsNone},
+	})
+}
+
+func TestTheIDOfAReplicaOrAnOrderIsNotFree(t *testing.T) {
+	n := world(t)
+	n.replicated("s", "readable")
+	sc := newScene(n.f.View().state)
+	sc.withOrder(&tarnv1.PurgeOrder{ReplicaId: "old"})
+	for id, want := range map[string]bool{"s-r1": false, "old": false, "new": true} {
+		if sc.s.IsFreeID(id) != want {
+			t.Errorf("%s is free: %t", id, !want)
+		}
+	}
+}
+
+func TestOnlyAReservedAddressKeepsAHost(t *testing.T) {
+	type cmd = *tarnv1.PurgeOrder
+	play[cmd]{
+		apply: func(tx *txn, o cmd) *Error { return tx.checkNoAddressOn(&tarnv1.Host{Id: o.GetHostId()}) },
+		usual: func(sc *scene) cmd {
+			o := &tarnv1.PurgeOrder{ReplicaId: "old", HostId: sc.ownerHost.GetId()}
+			sc.withOrder(o)
+			return o
+		},
+	}.variants(t, []variant[cmd]{
+		{"an order without one", nil, leavesShare},
+		{"the share's address", func(_ *scene, o cmd) { o.ServiceAddress = "192.0.2.9" }, "answer at 192.0.2.9,"},
+		{"a former one", func(_ *scene, o cmd) { o.FormerAddresses = []string{"192.0.2.8"} }, "answer at 192.0.2.8,"},
+	})
+}
+
+func TestRemovalOrdersAreBounded(t *testing.T) {
+	n := world(t)
+	n.replicated("s", "readable")
+	sc := newScene(n.f.View().state)
+	hostID := sc.targetHost.GetId()
+	for i := range maxRemovals {
+		sc.withOrder(&tarnv1.PurgeOrder{ReplicaId: strconv.Itoa(i), HostId: hostID, KeepUnsent: true})
+	}
+	if sc.mayOrder(sc.share, sc.target) {
+		t.Error("a forced deletion gets one more order")
+	}
+	for id, accepted := range map[string]bool{"new": false, "0": true} {
+		asked := &tarnv1.PurgeOrder{ReplicaId: id, ShareId: "s", Pool: "tank", HostId: hostID}
+		if _, err := sc.purgeUnknown(&raftv1.PurgeUnknownReplica{Order: asked}); (err == nil) != accepted {
+			t.Errorf("purging %s: %v", id, err)
 		}
 	}
 }

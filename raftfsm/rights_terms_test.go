@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"testing"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -71,5 +72,41 @@ func TestTermsOfAChangeOfPledging(t *testing.T) {
 		{"leases stay a proof", nil, isolationIs(0)},
 		{"not for an owner that has been downgraded", downgraded, isolationIs(endingIsolation)},
 		{"its standing right stays", func(sc *scene, c cmd) { downgraded(sc, c); sc.fencing.OnIsolation = serveIsolated }, isolationIs(serveIsolated)},
+	})
+}
+
+func TestOnlyAListedHostThatCanPledgeBindsTheOwner(t *testing.T) {
+	type cmd = *tarnv1.Pledging
+	binds := func(sc *scene) bool { return sc.s.Bound(sc.share, sc.target) }
+	bindsNot := func(sc *scene) bool { return !binds(sc) }
+	play[cmd]{
+		apply: func(*txn, cmd) *Error { return nil },
+		usual: func(sc *scene) cmd {
+			sc.targetHost.Capabilities = map[string]string{"pledges": "true"}
+			sc.fencing.Pledging = &tarnv1.Pledging{BoundIds: []string{"s-r1", "s-r2"}}
+			return sc.fencing.GetPledging()
+		},
+	}.effects(t, []effect[cmd]{
+		{"a listed one does", nil, binds},
+		{"an unlisted one does not", func(_ *scene, p cmd) { p.BoundIds = []string{"s-r1"} }, bindsNot},
+		{"nor does one that has been downgraded", func(sc *scene, _ cmd) { sc.targetHost.Capabilities = nil }, bindsNot},
+	})
+}
+
+func TestAnOlderStateUnbindsOnlyOwnersThatMayUsePledges(t *testing.T) {
+	type cmd = *tarnv1.Share
+	play[cmd]{
+		apply: func(tx *txn, _ cmd) *Error { tx.s.unbind(); return nil },
+		usual: func(sc *scene) cmd {
+			sc.ownerHost.Capabilities = map[string]string{"pledges": "true"}
+			return sc.share
+		},
+	}.variants(t, []variant[cmd]{
+		{"as usual", nil, changesShare},
+		{"before version 12", func(sc *scene, _ cmd) { sc.s.minVersion = Version11 }, leavesShare},
+		{"on a host without pledges", func(sc *scene, _ cmd) { sc.ownerHost.Capabilities = nil }, leavesShare},
+		{"a member", func(_ *scene, s cmd) { s.GroupId, s.MemberName = "g", "m" }, leavesShare},
+		{"a mirror", func(_ *scene, s cmd) { s.Mirror = &tarnv1.Mirror{} }, leavesShare},
+		{"a backup", func(_ *scene, s cmd) { s.ExtraSpecs[extraspec.BackupKey] = "true" }, leavesShare},
 	})
 }
