@@ -96,7 +96,7 @@ func TestTermsOfARunningFailover(t *testing.T) {
 		{"of a member", with(automatic, targetFallsSilent, func(sc *scene) { sc.s.MemberName = "m" }), idle},
 		{"it has gone on", with(automatic, targetIsSealed), idle},
 		{"its target is lost", with(automatic, targetFallsSilent), cancels},
-		{"its target is deleted", with(automatic, func(sc *scene) { sc.f.TargetReplicaId = "gone" }), cancels},
+		{"its target is deleted", with(automatic, targetIsDeleted), cancels},
 		{"after its proof", with(automatic, targetIsSealed, ownerHasStopped, targetFallsSilent), idle},
 	})
 }
@@ -117,7 +117,7 @@ func TestTermsOfAPlannedPromotionBeforeTheStop(t *testing.T) {
 		{"without a snapshot", with(acked("op", 0)), idle},
 		{"the target is silent", with(targetFallsSilent), "target's host is silent"},
 		{"the same after a restore", with(targetFallsSilent, afterARestore), idle},
-		{"it is deleted", with(func(sc *scene) { sc.f.TargetReplicaId = "gone" }), "target's host is silent"},
+		{"it is deleted", with(targetIsDeleted), "target's host is silent"},
 		{"it is late, and the owner has not reported since", with(func(sc *scene) {
 			sc.miss("b")
 			sc.obs.Hosts["a"].At = sc.obs.Now.Add(-2 * time.Second)

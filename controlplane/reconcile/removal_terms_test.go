@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,6 +36,17 @@ func isBehind(host string) change {
 
 func hasNoPool(host string) change { return func(sc *scene) { sc.losePool(host, time.Hour) } }
 
+func wantsReplicas(n string) change {
+	return func(sc *scene) { sc.s.ExtraSpecs[extraspec.ReplicasKey] = n }
+}
+
+func isGivenUp(host string) change {
+	return func(sc *scene) {
+		sc.host(host).DrainTarget = &tarnv1.DrainTarget{Force: true}
+		sc.miss(host)
+	}
+}
+
 func TestTermsOfARemovalBesideTheOwner(t *testing.T) {
 	playVariants(t, nil, waitOf(func(l *layout, _ *scene) step { return l.awaitOwner() }), []variant{
 		{"it is well", nil, goesOn},
@@ -45,13 +57,12 @@ func TestTermsOfARemovalBesideTheOwner(t *testing.T) {
 }
 
 func TestTermsOfARemovalBesideAWeakCopy(t *testing.T) {
-	wanted := func(n string) change { return func(sc *scene) { sc.s.ExtraSpecs[extraspec.ReplicasKey] = n } }
 	failed := func(sc *scene) { sc.on("b").Status = tarnv1.Status_STATUS_ERROR }
-	playVariants(t, with(wanted("2")), waitOf(func(l *layout, sc *scene) step { return l.awaitCopies(sc.on("c")) }), []variant{
+	playVariants(t, with(wantsReplicas("2")), waitOf(func(l *layout, sc *scene) step { return l.awaitCopies(sc.on("c")) }), []variant{
 		{"enough remain", nil, goesOn},
-		{"none is weak", with(wanted("3")), goesOn},
+		{"none is weak", with(wantsReplicas("3")), goesOn},
 		{"one is behind", with(isBehind("b")), "there would be too few copies"},
-		{"it is not needed", with(isBehind("b"), wanted("1")), goesOn},
+		{"it is not needed", with(isBehind("b"), wantsReplicas("1")), goesOn},
 		{"the leaving one is empty", with(isBehind("b"), func(sc *scene) { sc.said("c").HeadGuid = 0 }), goesOn},
 		{"it has failed", with(failed), "stuck: true"},
 		{"its pool has just gone", with(func(sc *scene) { sc.losePool("b", 0) }), "stuck: true"},
@@ -97,5 +108,59 @@ func TestTermsOfTheComparisonOfAnHeir(t *testing.T) {
 		{"the leaving copy is lost", with(hasNoPool("c")), goesOn},
 		{"the owner is", with(ownerLostPool), goesOn},
 		{"the heir is the owner", with(func(sc *scene) { sc.f.OwnerReplicaId = "s-b" }), goesOn},
+	})
+}
+
+func TestRemovalDoesNotWaitForTheLeavingCopy(t *testing.T) {
+	playVariants(t, nil, waitOf(func(l *layout, sc *scene) step { return l.awaitCopies(sc.on("c")) }), []variant{
+		{"it is the only weak one", with(isBehind("c")), goesOn},
+		{"its host is given up", with(isBehind("b"), isGivenUp("c")), goesOn},
+	})
+}
+
+func TestOnlyAWeakCopyThatStaysSoCallsForAnOperator(t *testing.T) {
+	poolGoes := func(sc *scene) { sc.losePool("b", 0) }
+	playVariants(t, with(wantsReplicas("2"), isBehind("b")), func(sc *scene) string {
+		s := sc.layoutOf(sc.s).awaitCopies(sc.on("c"))
+		return fmt.Sprintf("advice: %t, stuck: %t", strings.Contains(fmt.Sprint(s.why), "gives it up"), s.stuck)
+	}, []variant{
+		{"it catches up", nil, "advice: false, stuck: false"},
+		{"it has an error", with(func(sc *scene) { sc.on("b").Error = &tarnv1.ReplicaError{} }), "advice: true, stuck: false"},
+		{"its pool has just gone", with(poolGoes), "advice: true, stuck: true"},
+		{"and it has a spare", with(poolGoes, func(sc *scene) { sc.on("c").SpareFor = "s-b" }), "advice: true, stuck: false"},
+	})
+}
+
+func TestOnlyItsHeirStandsInForAStandby(t *testing.T) {
+	beside := func(heir string) func(*scene) string {
+		return waitOf(func(l *layout, sc *scene) step { return l.awaitStandby(sc.on("c"), sc.on(heir)) })
+	}
+	playVariants(t, with(lacksDeadman("a")), beside("a"), []variant{
+		{"another copy could serve", nil, "could not take over"},
+		{"a backup needs no standby", with(asBackup), goesOn},
+	})
+}
+
+func TestHeirIsNotComparedWhereComparisonsAreOff(t *testing.T) {
+	current := with(func(sc *scene) {
+		sc.host("a").Release, sc.host("b").Release = uint32(release.Current), uint32(release.Current)
+	})
+	decide := waitOf(func(l *layout, sc *scene) step { return l.awaitVerified(sc.on("c"), sc.on("b")) })
+	playVariants(t, current, decide, []variant{
+		{"they are on", nil, "orders: true"},
+		{"the share wants none", with(func(sc *scene) { sc.s.ExtraSpecs[extraspec.VerifyKey] = "off" }), goesOn},
+	})
+	playScenes(t, newOldScene, current, decide, []variant{{"the log cannot order one yet", nil, goesOn}})
+}
+
+func TestTermsOfAnObstacleToARemoval(t *testing.T) {
+	differs := func(sc *scene) {
+		c := &tarnv1.Comparison{Result: tarnv1.ComparisonResult_COMPARISON_RESULT_DIFFERENT}
+		sc.on("c").Comparison, sc.said("c").Comparison = c, c
+	}
+	playVariants(t, nil, waitOf(func(l *layout, sc *scene) step { return l.awaitObstacles(sc.on("c")) }), []variant{
+		{"there is none", nil, goesOn},
+		{"it has other files", with(differs), "differs from the active replica"},
+		{"a snapshot is held", with(func(sc *scene) { sc.said("c").SnapshotList = &tarnv1.SnapshotList{HeldSnapshot: "x"} }), "x is held"},
 	})
 }

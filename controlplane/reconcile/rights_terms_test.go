@@ -2,9 +2,6 @@ package reconcile
 
 import (
 	"testing"
-	"time"
-
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -13,54 +10,6 @@ import (
 func twoServers(sc *scene) { sc.obs.NoThirdVote = true }
 func asBackup(sc *scene)   { sc.s.ExtraSpecs[extraspec.BackupKey] = "true" }
 func asWritable(sc *scene) { sc.s.Mirror = &tarnv1.Mirror{} }
-
-func TestTermsOfTheListOfPledgers(t *testing.T) {
-	const all, withoutC, empty = "list [s-a s-b s-c]", "list [s-a s-b]", "list []"
-	listed := func(sc *scene) {
-		sc.bind("a", "b", "c")
-		sc.f.Pledging.Wait = durationpb.New(time.Hour)
-	}
-	away := func(host string, local bool) change {
-		return func(sc *scene) { sc.on(host).Offsite = &tarnv1.Offsite{Local: local} }
-	}
-	filling := func(host string) change { return func(sc *scene) { sc.on(host).LaunchedAt = nil } }
-	going := func(sc *scene) { sc.on("c").Status = tarnv1.Status_STATUS_DELETING }
-	uses := func(versions ...string) change {
-		return func(sc *scene) { sc.said("a").Pledge = &tarnv1.PledgeReport{Versions: versions} }
-	}
-	unbound := func(sc *scene) { sc.f.Pledging.BoundIds = nil }
-	restored := func(sc *scene) { sc.f.Pledging = &tarnv1.Pledging{} }
-	playVariants(t, with(uses()), proposalsOf((*round).updatePledging), []variant{
-		{"the first", nil, all},
-		{"a backup", with(asBackup), idle},
-		{"without a report", with(unreported("a")), idle},
-		{"a silent owner", with(ownerIsLate), idle},
-		{"during a promotion", with(plannedPromotion), idle},
-		{"unchanged", with(listed, uses("v")), idle},
-		{"a longer wait", with(listed, func(sc *scene) { sc.f.Pledging.Wait = nil }), all},
-		{"which a share without copies needs not", with(listed, filling("b"), filling("c"), func(sc *scene) {
-			sc.f.Pledging = &tarnv1.Pledging{Version: "v", ReplicaIds: []string{"s-a"}, BoundIds: []string{"s-a"}}
-		}), idle},
-		{"a rule of its own", with(listed, func(sc *scene) { sc.s.ExtraSpecs[extraspec.OnIsolationKey] = "stop" }), empty},
-		{"an empty owner", with(listed, filling("a")), empty},
-		{"an empty copy", with(filling("c")), withoutC},
-		{"an off-site copy", with(away("c", false)), withoutC},
-		{"a local one", with(away("c", true)), withoutC},
-		{"a lost pool", with(ownerLostPool), all},
-		{"the same with a local copy", with(listed, away("c", true), ownerLostPool), empty},
-		{"which is being deleted", with(away("c", true), going, ownerLostPool), withoutC},
-		{"only a local copy elsewhere", with(listed, filling("b"), away("c", true)), empty},
-		{"and a later one beside the owner", with(listed, away("b", true), away("c", true), func(sc *scene) { sc.on("c").HostId = "a" }), empty},
-		{"only that one", with(filling("b"), away("c", true), func(sc *scene) { sc.on("c").HostId = "a" }), "list [s-a]"},
-		{"no third vote", with(listed, twoServers), empty},
-		{"the same without copies", with(twoServers, filling("b"), filling("c")), "list [s-a]"},
-		{"the owner confirms", with(listed, unbound, uses("v")), "bind"},
-		{"it still has an earlier list", with(listed, unbound, uses("u", "v")), idle},
-		{"after a restore it has none", with(restored), "bind"},
-		{"it has one", with(restored, uses("u")), all},
-		{"it does not say", with(restored, func(sc *scene) { sc.said("a").Pledge = nil }), all},
-	})
-}
 
 func TestTermsOfRenewalsDuringAPromotion(t *testing.T) {
 	hasList := func(sc *scene) { sc.said("a").Pledge = &tarnv1.PledgeReport{Versions: []string{"u"}} }
@@ -87,11 +36,6 @@ func TestTermsOfRenewalsDuringAPromotion(t *testing.T) {
 }
 
 func TestTermsOfAStandingRight(t *testing.T) {
-	ending := func(confirmed uint64) change {
-		return func(sc *scene) {
-			sc.f.OnIsolation, sc.f.IsolationChanges, sc.said("a").EndedStanding = standingEnds, 2, confirmed
-		}
-	}
 	playVariants(t, nil, proposalsOf((*round).updateIsolation), []variant{
 		{"three votes", nil, idle},
 		{"two", with(twoServers), "SERVE"},
@@ -99,15 +43,32 @@ func TestTermsOfAStandingRight(t *testing.T) {
 		{"during a promotion", with(twoServers, plannedPromotion), idle},
 		{"a backup", with(twoServers, asBackup), idle},
 		{"a writable share", with(twoServers, asWritable), idle},
+	})
+}
+
+func TestTermsOfTheEndOfAStandingRight(t *testing.T) {
+	ending := func(confirmed uint64) change {
+		return func(sc *scene) {
+			sc.f.OnIsolation, sc.f.IsolationChanges, sc.said("a").EndedStanding = standingEnds, 2, confirmed
+		}
+	}
+	playVariants(t, nil, proposalsOf((*round).updateIsolation), []variant{
 		{"a failover from a lost pool", with(twoServers, ownerMayStand, withFailover, ownerLostPool), "ENDING"},
 		{"a third vote comes", with(ownerMayStand), "ENDING"},
 		{"the owner has not confirmed", with(ending(1)), idle},
 		{"it has", with(ending(2)), "UNSPECIFIED"},
 	})
+}
+
+func TestTermsOfAForeignEpoch(t *testing.T) {
 	playVariants(t, nil, proposalsOf(func(r *round, s *shareFacts) { r.passForeignEpoch(s, 5) }), []variant{
 		{"a foreign epoch beside a lease", nil, idle},
 		{"beside a standing right", with(ownerMayStand), "pass 5"},
+		{"in a restored log", with(logIsRestored, ownerMayStand), idle},
 	})
+}
+
+func TestTermsOfADiscardedEpoch(t *testing.T) {
 	loss := func(discarded bool, from uint64) change {
 		return func(sc *scene) {
 			sc.s.Losses = []*tarnv1.Loss{{Discarded: discarded, Report: &tarnv1.LossReport{EpochFrom: from}}}

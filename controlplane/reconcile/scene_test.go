@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // scene is one round on the share s, which is active on a, and in sync on b and c. A test changes its records and reports
@@ -19,10 +21,15 @@ type scene struct {
 	*round
 	s *shareFacts
 	f *tarnv1.Fencing
+	w *world
 }
 
-func newScene(t *testing.T) *scene {
-	w := newWorld(t)
+func newScene(t *testing.T) *scene { return sceneIn(newWorld(t)) }
+
+// newOldScene is newScene in a cluster that has yet to finish its upgrade to the commands of version 15.
+func newOldScene(t *testing.T) *scene { return sceneIn(newWorldAt(t, raftfsm.Version15-1)) }
+
+func sceneIn(w *world) *scene {
 	for _, name := range []string{"a", "b", "c"} {
 		w.addHost(name, "z-"+name, tarnv1.FenceClass_FENCE_CLASS_HELPER)
 	}
@@ -31,10 +38,20 @@ func newScene(t *testing.T) *scene {
 	w.addReplica("s", "b")
 	w.addReplica("s", "c")
 	w.run(6 * time.Second)
+	return w.scene()
+}
+
+func (w *world) scene() *scene {
 	r := &round{policy: w.policy, view: w.fsm.View(), obs: w.soft.Snapshot(w.now, w.leases), now: w.now, ids: w.id, batch: &raftv1.Transitions{}}
 	share, _ := r.view.Share("s")
 	share.Fencing.Pledging = nil
-	return &scene{r, r.facts(share), share.GetFencing()}
+	return &scene{r, r.facts(share), share.GetFencing(), w}
+}
+
+// commit applies a command that leaves the share and its replicas as they are.
+func (sc *scene) commit(cmd *raftv1.Command) {
+	sc.w.must(cmd)
+	sc.view = sc.w.fsm.View()
 }
 
 func (sc *scene) on(host string) *tarnv1.Replica         { return sc.s.replica("s-" + host) }
@@ -84,9 +101,7 @@ func (sc *scene) bind(hosts ...string) {
 func (sc *scene) outcome() string {
 	var all []string
 	for _, c := range sc.rest {
-		m := c.ProtoReflect()
-		verb := m.WhichOneof(m.Descriptor().Oneofs().ByName("verb"))
-		all = append(all, fmt.Sprint(verb.Name(), " ", c.GetPromoteReplica().GetId(), " ", c.GetCommitProof().GetProof()))
+		all = append(all, fmt.Sprint(verbOf(c), " ", c.GetPromoteReplica().GetId(), " ", c.GetCommitProof().GetProof()))
 	}
 	for _, m := range sc.batch.GetMessages() {
 		all = append(all, m.GetUserMessage())
@@ -130,8 +145,14 @@ func with(changes ...change) []change { return changes }
 // playVariants decides once in each variant of a scene.
 func playVariants(t *testing.T, usual []change, decide func(*scene) string, all []variant) {
 	t.Helper()
+	playScenes(t, newScene, usual, decide, all)
+}
+
+// playScenes is playVariants for another kind of scene.
+func playScenes(t *testing.T, build func(*testing.T) *scene, usual []change, decide func(*scene) string, all []variant) {
+	t.Helper()
 	for _, v := range all {
-		sc := newScene(t)
+		sc := build(t)
 		for _, apply := range append(usual[:len(usual):len(usual)], v.changes...) {
 			apply(sc)
 		}
@@ -146,6 +167,23 @@ func proposalsOf(decide func(*round, *shareFacts)) func(*scene) string {
 		decide(sc.round, sc.s)
 		return sc.outcome()
 	}
+}
+
+// verbsOf names all the commands of a decision, in brackets.
+func verbsOf(decide func(*round, *shareFacts)) func(*scene) string {
+	return func(sc *scene) string {
+		decide(sc.round, sc.s)
+		var verbs []string
+		for _, c := range sc.rest {
+			verbs = append(verbs, verbOf(c))
+		}
+		return fmt.Sprint(verbs)
+	}
+}
+
+func verbOf(c *raftv1.Command) string {
+	m := c.ProtoReflect()
+	return string(m.WhichOneof(m.Descriptor().Oneofs().ByName("verb")).Name())
 }
 
 func answerOf(decide func(*round, *shareFacts) bool) func(*scene) string {
@@ -172,6 +210,18 @@ func withConsent(sc *scene)     { sc.f.Consent = &tarnv1.Consent{} }
 func withAttestation(sc *scene) { sc.f.Attestation = "it is off" }
 func targetIsUnbound(sc *scene) { sc.bind("a") }
 func timeIsUp(sc *scene)        { sc.f.QuiesceUntil = sc.f.GetStartedAt() }
+
+func targetIsDeleted(sc *scene) { sc.f.TargetReplicaId = "gone" }
+
+func logIsRestored(sc *scene) {
+	sc.w.restore(sc.w.backup())
+	sc.view = sc.w.fsm.View()
+}
+
+// neverReported leaves the leader without any report on a replica.
+func neverReported(host string) change {
+	return func(sc *scene) { sc.s.seen[slices.Index(sc.s.replicas, sc.on(host))] = nil }
+}
 
 func ownerIsDestroyed(sc *scene) {
 	sc.said("a").Error = &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING}

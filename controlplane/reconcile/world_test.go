@@ -60,7 +60,10 @@ type world struct {
 	log []*raftv1.Command
 }
 
-func newWorld(t fataler) *world {
+func newWorld(t fataler) *world { return newWorldAt(t, raftfsm.CommandVersion) }
+
+// newWorldAt returns a world whose log has this command version.
+func newWorldAt(t fataler, version uint32) *world {
 	soft, err := observe.New(observe.Config{})
 	if err != nil {
 		t.Fatalf("%v", err)
@@ -70,7 +73,7 @@ func newWorld(t fataler) *world {
 		soft: soft, leases: observe.NewLeases(), policy: DefaultPolicy(), hosts: make(map[string]*simHost), taken: map[uint64]simSnapshot{},
 	}
 	// Before the time of any test: the state machine's time only goes forward.
-	w.must(&raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.CommandVersion}}})
+	w.must(commandVersion(version))
 	w.now = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	w.lead()
 	return w
