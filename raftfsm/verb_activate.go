@@ -63,8 +63,8 @@ func (tx *txn) checkLoss(s *tarnv1.Share, loss *tarnv1.LossReport) *Error {
 		if snap.GetDeleting() || snap.GetGuid() == 0 {
 			continue
 		}
-		kept, ok := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetTargetReplicaId())
-		if ok && kept.GetStatus() == tarnv1.Status_STATUS_AVAILABLE || listedAsLost(loss, snap) {
+		kept, _ := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetTargetReplicaId())
+		if kept.GetStatus() == tarnv1.Status_STATUS_AVAILABLE || listedAsLost(loss, snap) {
 			continue
 		}
 		return refuse(Aborted, "loss", "snapshot %s is not known to be on the target, and not in the report; write it anew", snap.GetId())

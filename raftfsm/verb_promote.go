@@ -198,7 +198,7 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	}
 	// A forced promotion may target a host that is just coming back up.
 	planned := c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
-	if h, ok := tx.s.Host(r.GetHostId()); planned && tx.s.minVersion > baseVersion && ok && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
+	if h, _ := tx.s.Host(r.GetHostId()); planned && tx.s.minVersion > baseVersion && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
 		return refuseFor(cause.HostDown, "id", "the host of replica %s is down, so that it cannot take over; nothing was stopped: promote another replica", r.GetId())
 	}
 	if why := tx.s.ReplicaUnreachable(s, r); why != "" && planned && preparedPromotion(s) == nil {

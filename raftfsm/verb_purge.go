@@ -33,7 +33,7 @@ func (tx *txn) purgeDivergentCopy(c *raftv1.PurgeDivergentCopy) (*tarnv1.PurgeOr
 	if old, stands := orderFor(host, asked.GetGuid()); stands {
 		return old, nil
 	}
-	if r, ok := tx.s.Replica(asked.GetReplicaId()); ok && r.GetHostId() == host.GetId() && !hasCopy(r, asked.GetGuid()) {
+	if r, _ := tx.s.Replica(asked.GetReplicaId()); r.GetHostId() == host.GetId() && !hasCopy(r, asked.GetGuid()) {
 		return nil, refuse(NotFound, "guid", "replica %s has no divergent copy of GUID %d; list them again", r.GetId(), asked.GetGuid())
 	}
 	if len(host.GetPurges()) >= maxPurges {
@@ -69,9 +69,9 @@ func hasCopy(r *tarnv1.Replica, guid uint64) bool {
 // endPurge deletes a purge order after the host has confirmed it, and removes the divergent copy from
 // its replica's record.
 func (tx *txn) endPurge(t *raftv1.PurgeTransition) bool {
-	host, ok := tx.s.Host(t.GetHostId())
+	host, _ := tx.s.Host(t.GetHostId())
 	order, stands := orderFor(host, t.GetGuid())
-	if !ok || !stands {
+	if !stands {
 		return false
 	}
 	next := proto.CloneOf(host)
@@ -82,7 +82,7 @@ func (tx *txn) endPurge(t *raftv1.PurgeTransition) bool {
 	tx.saveHost(host, next)
 	tx.touchHost(host.GetId(), "")
 	tx.forgetPurgedLoss(order)
-	if r, ok := tx.s.Replica(order.GetReplicaId()); ok && r.GetHostId() == host.GetId() && hasCopy(r, t.GetGuid()) {
+	if r, _ := tx.s.Replica(order.GetReplicaId()); r.GetHostId() == host.GetId() && hasCopy(r, t.GetGuid()) {
 		left := tx.changeReplica(r)
 		left.DivergentCopies = slices.DeleteFunc(left.DivergentCopies, func(d *tarnv1.DivergentCopy) bool { return d.GetGuid() == t.GetGuid() })
 		tx.putReplica(left)
