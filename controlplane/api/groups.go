@@ -13,7 +13,7 @@ import (
 
 // A share group is shown as its share, with the state of its worst member.
 
-// addWorstMember gives out, a copy of a group's share, the state, the lag and the lacks of the worst copy beside it.
+// addWorstMember gives out, a copy of a group's share, the worst state, lag and protection of the copies beside it.
 func (c *core) addWorstMember(v *raftfsm.View, group *tarnv1.Share, r, out *tarnv1.Replica, now time.Time) {
 	state, worst := v.WorstCopy(group, r)
 	owner, _ := v.Replica(group.GetFencing().GetOwnerReplicaId())
