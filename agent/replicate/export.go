@@ -155,9 +155,12 @@ func (w *Worker) unexport(ctx context.Context, mountpoint string, end exportEnd)
 	return w.cfg.Exports.Remove(ctx, mountpoint)
 }
 
+// mayBeCovered reports whether the dataset is a mounted member whose exports are tarn's affair. Those of a backup are not.
+func (s *state) mayBeCovered() bool { return s.isMember() && s.mounted() && s.kind() == "" }
+
 // uncovered runs a step in which ZFS may mount a covered dataset anew. Its cover would keep it busy.
 func (w *Worker) uncovered(ctx context.Context, step func(context.Context) error) error {
-	if w.cfg.Cover == nil || !w.s.isMember() || !w.s.mounted() {
+	if w.cfg.Cover == nil || !w.s.mayBeCovered() {
 		return step(ctx)
 	}
 	mountpoint := w.s.f.ds.Mountpoint

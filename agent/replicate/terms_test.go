@@ -251,3 +251,18 @@ func TestTermsOfAnEmptyContainer(t *testing.T) {
 		{"the size of an empty one is unknown", func(*state) { unknown = errors.New("hung") }, false},
 	})
 }
+
+func TestTermsOfACoverThatIsLifted(t *testing.T) {
+	usual := func(s *state) {
+		asOwner(s)
+		s.f.ds.User = zfs.Properties{}
+		placeIt(s)
+		s.a.GroupId, s.a.MemberName, s.f.ds.Mounted = "g", "m", true
+	}
+	checkTerms(t, usual, (*state).mayBeCovered, []term{
+		{"a mounted member", nil, true},
+		{"an unmounted one", func(s *state) { s.f.ds.Mounted = false }, false},
+		{"a single share", func(s *state) { s.a.GroupId, s.a.MemberName = "", "" }, false},
+		{"the member of a backup", func(s *state) { s.a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE }, false},
+	})
+}
