@@ -95,6 +95,13 @@ func Of(own zfs.Properties) (values Values, beyond int) {
 	return Trusted(values)
 }
 
+// Lacked returns the share's access properties that a copy has recorded in Mark, since it could not set them.
+func Lacked(own zfs.Properties) Values {
+	values := noteOf(own).values
+	maps.DeleteFunc(values, func(name, _ string) bool { return zfs.ClassOf(name) != zfs.ClassAccess })
+	return values
+}
+
 // Local returns the replicated properties that are set on the dataset itself, and its Mark. A clone
 // does not inherit them from its origin.
 func Local(own zfs.Properties) Values {

@@ -107,6 +107,42 @@ func TestCopyWithOtherACLsIsNotExported(t *testing.T) {
 	c.until("it is exported again", func() bool { return exported() && len(b.report().GetDifferingProperties()) == 0 })
 }
 
+func TestPromotedCopyWithOtherACLsIsNotServed(t *testing.T) {
+	for name, end := range map[string]struct {
+		remedy  func(*withoutACLs, *testHost)
+		acltype string
+	}{
+		"mended": {func(lacking *withoutACLs, _ *testHost) { lacking.mended.Store(true) }, "posix"},
+		"waived": {func(_ *withoutACLs, b *testHost) { b.c.must(b.fs.Inherit(t.Context(), b.dataset(), properties.Mark)) }, "off"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			plainly(t, func(t *testing.T, _ maker) {
+				lacking := &withoutACLs{Host: memzfs.New(2, testPool)}
+				c, a, b := pairOn(t, func(t *testing.T, i int) testStorage { return []testStorage{inMemory(t, i), lacking}[i] })
+				c.until("in sync", inSync(a, b))
+				a.set(map[string]string{zfs.PropACLType: "posix"})
+				c.until("the copy lacks it", func() bool { return strings.Contains(b.report().GetError().GetMessage(), "cannot set") })
+				a.kill()
+				b.lease.set(2)
+				b.assign(b.active(2))
+				c.until("it says how to go on", func() bool {
+					return strings.Contains(b.report().GetError().GetMessage(), "`zfs inherit tarn:properties "+b.dataset()+"`")
+				})
+				told, err := b.worker.serveProperties(t.Context())
+				c.must(err)
+				if _, exported := b.exported(); exported || b.report().GetWritable() || told.Values[zfs.PropACLType] != "posix" {
+					t.Errorf("exported: %t; its copies are told of %v; it reports %v", exported, told.Values, b.report())
+				}
+				end.remedy(lacking, b)
+				c.until("it is served", func() bool { return b.report().GetWritable() && b.report().GetError() == nil })
+				if told, err = b.worker.serveProperties(t.Context()); err != nil || told.Values[zfs.PropACLType] != end.acltype {
+					t.Errorf("its copies are told of %v: %v", told.Values, err)
+				}
+			})
+		})
+	}
+}
+
 func TestPropertiesArriveDuringAStream(t *testing.T) {
 	c, a, b := pair(t)
 	c.until("in sync", inSync(a, b))

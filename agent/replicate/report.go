@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -308,6 +309,13 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	}
 }
 
+// mendableCodes are those of the refusals that end by themselves once the cause is repaired.
+var mendableCodes = []tarnv1.ReplicaErrorCode{
+	tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE,
+	tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED,
+	tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER,
+}
+
 func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	r := w.refusal
 	// These errors normally end with the next assignment.
@@ -315,7 +323,7 @@ func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	_, renamed := errors.AsType[renamedAway](r.err)
 	waits = waits || renamed && w.s.inPlace()
 	// These are checked periodically, and end when an operator repairs the cause.
-	mendable := renamed || w.s.revertErr != nil || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
+	mendable := renamed || w.s.revertErr != nil || slices.Contains(mendableCodes, w.code)
 	if waits && time.Since(r.since) < quietFor {
 		return nil
 	}

@@ -385,7 +385,8 @@ func (w *Worker) obstructed() bool {
 	for _, byHand := range []error{errMissing, errSourceMissing, errForeign, errNotEncrypted, errEncrypted, errInherited} {
 		unfit = unfit || errors.Is(w.refusal.err, byHand)
 	}
-	return unfit || renamed || w.s.f.poolErr != nil
+	_, lacks := errors.AsType[lacksProperties](w.refusal.err)
+	return unfit || renamed || lacks || w.s.f.poolErr != nil
 }
 
 // dropOldFailures drops the failures whose backoff had expired when the round began and whose action was no

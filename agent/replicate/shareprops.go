@@ -200,7 +200,7 @@ func (w *Worker) noteProperties(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	p.own, p.read = maps.Clone(p.own), time.Now()
+	p.own, p.read, w.s.touched = maps.Clone(p.own), time.Now(), true
 	p.own[properties.Mark] = zfs.Property{Value: p.change.Mark, Source: zfs.SourceLocal}
 	p.plan()
 	return nil
@@ -263,6 +263,7 @@ func (w *Worker) takeListing() {
 // properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
+	maps.Copy(values, lackedProperties(own))
 	found, _ := w.barrier.Load().(string)
 	if values[zfs.PropBarrier] = publishedBarrier(own, found); values[zfs.PropBarrier] == "" {
 		delete(values, zfs.PropBarrier)

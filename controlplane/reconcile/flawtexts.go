@@ -78,9 +78,7 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 		text.why, text.remedy = display.Difference(last), "promote another replica, or run `tarn replica mend "+r.view.Promotable(rep)+"` first"
 	case flaw == flawProperties:
 		text.why = "the replica does not have the share's " + strings.Join(report.GetDifferingProperties(), ", ") + ", so that the wrong people could use its files"
-		text.remedy = "`tarn replica show " + rep.GetId() + "` says why, and " + r.forceCommand(s, rep) + " accepts it"
-	case flaw == flawTooOpen && r.ownerLost(s): // the copy's report is then about its source
-		text.remedy = "after " + r.forceCommand(s, rep) + ", " + text.remedy
+		text.remedy = "`tarn replica show " + rep.GetId() + "` names the remedy"
 	case flaw == flawAhead:
 		text.why, text.remedy = "the replica is ahead", RollbackAdvice(r.view.Promotable(rep))
 	case flaw == flawEvacuated && operator:
@@ -101,6 +99,9 @@ func (r *round) explainFlaw(s *shareFacts, rep *tarnv1.Replica, all flaws, opera
 				text.why = "it lacks snapshot " + cmp.Or(lost.GetName(), lost.GetSnapshotId()) + ", which another replica has"
 			}
 		}
+	}
+	if flaw&unprotected != 0 && r.ownerLost(s) { // the copy's report is then about its source
+		text.remedy = "after " + r.forceCommand(s, rep) + ", " + text.remedy
 	}
 	return text.why, cmp.Or(text.remedy, "`tarn replica show "+rep.GetId()+"` says why")
 }

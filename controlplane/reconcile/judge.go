@@ -39,7 +39,7 @@ var (
 	forUnserved = purpose{forbids: forMove.bars() | flawLocal | flawEndsAddress, avoids: forMove.avoids}
 	// forForce is a person's forced promotion of one replica after its owner was lost, and forEarlyForce before that.
 	forForce      = purpose{forbids: flawActive | flawGoing | noKey, waits: absent | flawNoData}
-	forEarlyForce = purpose{forbids: forForce.forbids | cannotServe | flawTooOpen, waits: forForce.waits}
+	forEarlyForce = purpose{forbids: forForce.forbids | cannotServe | unprotected, waits: forForce.waits}
 	// forHostFailover is a person's failover of a host or a zone.
 	forHostFailover = purpose{
 		forbids: forForce.bars() | flawLostZone | flawLacksMember | flawLacksReachableSnapshot | unprotected,

@@ -86,7 +86,7 @@ func TestAllFailoversPreferTheFlawlessCopy(t *testing.T) {
 }
 
 func TestFailoverOfAHostLeavesACopyThatWouldLetOthersIn(t *testing.T) {
-	for name, remedy := range map[string]string{"too open": "WHY`, `tarn status`", "no ACLs": "WHY` accepts it"} {
+	for name, remedy := range map[string]string{"too open": "WHY`, `tarn status`", "no ACLs": "WHY`, `tarn replica show"} {
 		w := standbyWorld(t, "b")
 		spoilers[name].spoil(w)
 		w.hosts["a"].cut = true

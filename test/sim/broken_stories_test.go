@@ -134,7 +134,7 @@ func TestShareLeavesADeadNFSServerAndDoesNotReturn(t *testing.T) {
 	`)
 }
 
-func TestCopyWithoutTheACLsTakesOverOnlyIfItIsNamed(t *testing.T) {
+func TestCopyWithoutTheACLsIsServedOnlyOnceItHasThem(t *testing.T) {
 	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
 		0s tree a s1 s2 auto
 		0s calm
@@ -146,8 +146,10 @@ func TestCopyWithoutTheACLsTakesOverOnlyIfItIsNamed(t *testing.T) {
 		20s expect-no-server a
 		0s expect-no-acls a s2
 		0s force a s2
-		20s expect-server a/m s2
+		20s expect-server a s2
+		0s expect-no-server a/m
 		0s mend-disks
+		40s expect-server a/m s2
 	`)
 }
 

@@ -1,0 +1,52 @@
+package replicate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"tarn/agent/inventory"
+	"tarn/agent/naming"
+	"tarn/agent/properties"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// A copy may be promoted although it could not set the share's access properties. It becomes the owner only once it has
+// them, or a person has waived them.
+
+// lackedProperties returns the share's access properties that a dataset could not set as a copy. An owner lacks none,
+// since its own values are the share's.
+func lackedProperties(own zfs.Properties) properties.Values {
+	if own[naming.MarkRole].Value == inventory.RolePrimary {
+		return nil
+	}
+	return properties.Lacked(own)
+}
+
+// lacksProperties is the refusal to serve a dataset without these assignments.
+type lacksProperties struct{ assignments, dataset string }
+
+// Error implements error.
+func (e lacksProperties) Error() string {
+	return fmt.Sprintf("the share has %s, and this host's ZFS does not take that, so that the wrong people could use its files: it is not served. "+
+		"Upgrade ZFS and restart the agent, or serve it as it is with `zfs inherit %s %s` on its host", e.assignments, properties.Mark, display.ShellWord(e.dataset))
+}
+
+// lackedPropertiesRules returns the rules that give a promoted copy the access properties that it lacks.
+func lackedPropertiesRules(s *state) []rule {
+	lacked := lackedProperties(s.f.ds.User)
+	if len(lacked) == 0 || s.resumes() {
+		return nil
+	}
+	var assignments []string
+	for _, name := range slices.Sorted(maps.Keys(lacked)) {
+		assignments = append(assignments, name+"="+lacked[name])
+	}
+	return []rule{
+		may(s.propertiesDue(), do(doProperties)),
+		must(true, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, lacksProperties{strings.Join(assignments, ", "), s.l.dataset()})),
+	}
+}
