@@ -1,17 +1,12 @@
 package assignment
 
 import (
-	"bytes"
-	"crypto/sha256"
-	"io"
 	"testing"
-
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
+	"tarn/raftfsm/fsmtest"
 )
 
 // records is a state that a test may change freely. The share s has the replicas a, b and c on the hosts ha, hb and hc. The
@@ -48,29 +43,15 @@ func viewAfter(t *testing.T, change func(*records)) *raftfsm.View {
 	if change != nil {
 		change(rs)
 	}
-	var snapshot []byte
-	add := func(m proto.Message) {
-		frame, err := proto.Marshal(m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		snapshot = protowire.AppendBytes(snapshot, frame)
-	}
-	add(&raftv1.SnapshotHeader{Format: 1, Index: 1, Hash: make([]byte, sha256.Size), MinCommandVersion: raftfsm.CommandVersion})
+	var all []*raftv1.SnapshotRecord
 	for _, h := range rs.hosts {
-		add(&raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Host{Host: h}})
+		all = append(all, &raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Host{Host: h}})
 	}
 	for _, s := range []*tarnv1.Share{rs.group, rs.share} {
-		add(&raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Share{Share: s}})
+		all = append(all, &raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Share{Share: s}})
 	}
 	for _, r := range rs.replicas {
-		add(&raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Replica{Replica: r}})
+		all = append(all, &raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Replica{Replica: r}})
 	}
-	snapshot = append(snapshot, 0)
-	sum := sha256.Sum256(snapshot)
-	fsm := raftfsm.New(raftfsm.Config{})
-	if err := fsm.Restore(io.NopCloser(bytes.NewReader(append(snapshot, sum[:]...)))); err != nil {
-		t.Fatal(err)
-	}
-	return fsm.View()
+	return fsmtest.ViewOf(t, all...)
 }

@@ -1,40 +1,18 @@
 package discard
 
 import (
-	"bytes"
-	"crypto/sha256"
-	"io"
 	"testing"
-
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
+	"tarn/raftfsm/fsmtest"
 )
 
 // viewOf returns the state that is restored from a snapshot with one share.
 func viewOf(t *testing.T, s *tarnv1.Share) *raftfsm.View {
 	t.Helper()
-	var snapshot []byte
-	for _, m := range []proto.Message{
-		&raftv1.SnapshotHeader{Format: 1, Hash: make([]byte, sha256.Size)},
-		&raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Share{Share: s}},
-	} {
-		frame, err := proto.Marshal(m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		snapshot = protowire.AppendBytes(snapshot, frame)
-	}
-	snapshot = append(snapshot, 0)
-	sum := sha256.Sum256(snapshot)
-	fsm := raftfsm.New(raftfsm.Config{})
-	if err := fsm.Restore(io.NopCloser(bytes.NewReader(append(snapshot, sum[:]...)))); err != nil {
-		t.Fatal(err)
-	}
-	return fsm.View()
+	return fsmtest.ViewOf(t, &raftv1.SnapshotRecord{Record: &raftv1.SnapshotRecord_Share{Share: s}})
 }
 
 func TestTermsOfEndingDiscardedEpochs(t *testing.T) {

@@ -1,3 +1,3 @@
-// Package fsmtest helps tests that use raftfsm: it detects code that changes the
-// shared records of a View. It may import raftfsm and the standard library.
+// Package fsmtest helps tests that use raftfsm: it builds a View from records, and detects code that changes
+// the shared records of a View. It may import raftfsm and its messages.
 package fsmtest
