@@ -34,7 +34,7 @@ func (c *Cadence) round(ctx context.Context) error {
 	}
 	begun := time.Now()
 	flushed := c.flush(ctx, due)
-	exact, err := c.syncPool(ctx, c.resyncing(due))
+	exact, err := c.syncPool(ctx, c.resyncing(due) || c.mayRest(due))
 	if err != nil {
 		return err
 	}
@@ -56,6 +56,7 @@ func (c *Cadence) round(ctx context.Context) error {
 		c.proveIdle(due, there)
 	}
 	err = errors.Join(err, c.proveInstants(ctx, due))
+	c.beginRests(due, time.Now())
 	c.publish(due)
 	return errors.Join(unchecked, err)
 }

@@ -48,6 +48,9 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	if t.OneInstant || slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
 		t.Group = a.GetGroupId()
 	}
+	if isPaced := a.GetOptions().GetRateLimit() > 0; t.Group != "" && a.GetPreparingOpId() != "" && !isPaced { // at a low rate no change is small
+		t.MaxRest = a.GetRpo().AsDuration() / 4
+	}
 	if a.GetMirror() != nil {
 		t.Peers = nil // they only fetch a user's snapshot, so the brick needs no others
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -85,6 +87,27 @@ func TestTermsOfAPreparationBesideADestroyedMember(t *testing.T) {
 	}, []variant{
 		{"it goes on with what its copy has", nil, begins},
 		{"it would take the others back", with(atOneInstant), "has yet to leave the group"},
+	})
+}
+
+func TestTreeIsStoppedBetweenItsRounds(t *testing.T) {
+	preparedFor := func(d time.Duration) change {
+		return func(sc *scene) { sc.f.Preparing.Since = sc.ago(d) }
+	}
+	usual := func(sc *scene) {
+		sc.f.Preparing = &tarnv1.Preparation{OpId: "op", TargetReplicaId: "s-b", Since: sc.ago(3 * time.Second)}
+		sc.said("a").InUse, sc.said("a").Idle = &tarnv1.InUse{OpId: "op"}, false
+		sc.said("b").Lag, sc.s.heard("s-b").At = durationpb.New(time.Second), sc.obs.Now.Add(-time.Second)
+	}
+	onItsWay := func(sc *scene) { sc.said("a").HeadGuid++ }
+	playScenes(t, newGroupScene, with(usual), verbsOf((*round).prepare), []variant{
+		{"the round has arrived", nil, begins},
+		{"it is on its way", with(onItsWay), "[]"},
+		{"it has not been taken yet", with(preparedFor(1500 * time.Millisecond)), "[]"},
+		{"nothing is written", with(preparedFor(time.Second), func(sc *scene) { sc.said("a").Idle = true }), begins},
+		{"the rounds never rest", with(onItsWay, preparedFor(time.Minute)), begins},
+		{"little time is left", with(onItsWay, func(sc *scene) { sc.f.Preparing.Until = sc.ago(-5 * time.Second) }), begins},
+		{"a single share", with(onItsWay, func(sc *scene) { sc.s.GroupId = "" }), begins},
 	})
 }
 

@@ -51,7 +51,7 @@ func (r *round) prepare(s *shareFacts) {
 	case r.inContainers(s) != "":
 		r.cancel(s, p.GetOpId(), target.GetId(), "the share is mounted in containers or services on its host"+opened+r.inContainers(s), " "+AdviceOnContainers)
 	case r.ready(s, target):
-		if r.mayStop(s) {
+		if r.mayStop(s) && !r.awaitsRound(s, target) {
 			r.begin(s)
 		}
 	case r.timeUp(s):

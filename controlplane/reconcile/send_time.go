@@ -60,3 +60,18 @@ func lacksNothing(s *shareFacts, target *tarnv1.Replica) bool {
 	return owner.GetInUse().GetOpId() == s.fencing.GetPreparing().GetOpId() && owner.GetIdle() &&
 		owner.GetHeadGuid() == s.report(target.GetId()).GetHeadGuid()
 }
+
+// awaitsRound reports whether a tree is not stopped yet because a snapshot of this share is about to be sent, or on its way.
+// That stream would lengthen the pause. The owner rests between its rounds, unless much is written, so the wait is limited.
+// The target has to be caught up.
+func (r *round) awaitsRound(s *shareFacts, target *tarnv1.Replica) bool {
+	if s.GetGroupId() == "" || lacksNothing(s, target) {
+		return false
+	}
+	waited := r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime())
+	patience := catchUpTime + stopTimePerMember*time.Duration(r.progressOf(s).members)
+	seen := s.heard(target.GetId())
+	headAge := seen.Report.GetLag().AsDuration() + r.obs.Now.Sub(seen.At)
+	hasRound := headAge <= waited && seen.Report.GetHeadGuid() == s.report(s.owner()).GetHeadGuid()
+	return !hasRound && waited < patience && r.timeLeft(s) > catchUpTime
+}

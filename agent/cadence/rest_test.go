@@ -1,0 +1,79 @@
+package cadence
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tarn/agent/naming"
+	"tarn/zfs"
+	"tarn/zfs/memzfs"
+)
+
+func TestTreeRestsAfterARoundOfSmallChanges(t *testing.T) {
+	const members = 20 // they rest for 8 s
+	large := strings.Repeat("x", smallChange)
+	for name, c := range map[string]struct {
+		maxRest time.Duration
+		// largeAt is the second before which one member gets a large change, and orderAt that of a resync. -1 is never.
+		largeAt, orderAt int
+		// want has the seconds with a round.
+		want []int
+	}{
+		"outside of a promotion":   {0, -1, -1, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10}},
+		"small changes":            {time.Minute, -1, -1, []int{0, 8}},
+		"a short RPO":              {3 * time.Second, -1, -1, []int{0, 3, 6, 9}},
+		"a large change before it": {time.Minute, 0, -1, []int{0, 1, 9}},
+		"a large change within it": {time.Minute, 2, -1, []int{0, 6, 7}},
+		"a resync":                 {time.Minute, -1, 4, []int{0, 4}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig(t, members, func(cadence *Cadence, fs *memzfs.Host, names []string) {
+				member := func(i int) Tracked {
+					m := track(names[i], time.Second)
+					m.Group, m.OneInstant, m.MaxRest = "g", true, c.maxRest
+					m.Share, m.Member = "share"+names[i][len(names[i])-1:], strings.Repeat("m", i)
+					return m
+				}
+				write := func(text string, to ...string) {
+					for _, name := range to {
+						if err := fs.Write(name, text, true); err != nil {
+							t.Fatal(err)
+						}
+					}
+				}
+				var rounds []int
+				var last uint64
+				for second := range 11 {
+					if write("x", names...); second == c.largeAt {
+						write(large, names[1])
+					}
+					if second == 0 {
+						cadence.batch.Lock()
+						for i := range names {
+							cadence.Set(member(i))
+						}
+						cadence.batch.Unlock()
+					} else {
+						<-time.After(time.Second) // the clock of the bubble
+					}
+					if second == c.orderAt {
+						resynced := member(1)
+						resynced.Resyncs = map[string]uint64{"copy": 1}
+						cadence.Set(resynced)
+					}
+					synctest.Wait()
+					_, versions, _ := fs.Peek(names[0])
+					if round := naming.Round(zfs.History(versions).Newest().Name, member(0).Share); round != last {
+						rounds, last = append(rounds, second), round
+					}
+				}
+				if !slices.Equal(rounds, c.want) {
+					t.Errorf("rounds at %v, want %v", rounds, c.want)
+				}
+			})
+		})
+	}
+}
