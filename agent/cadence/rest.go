@@ -23,19 +23,32 @@ func (c *Cadence) mayRest(due []*entry) bool {
 	return slices.ContainsFunc(due, func(e *entry) bool { return e.MaxRest > 0 })
 }
 
-// beginRests ends a round. A member with a large change does not rest, and makes its group due with it.
-func (c *Cadence) beginRests(due []*entry, now time.Time) {
+// restsAfter returns how long each group may rest after the snapshots of batch. One with a large change may not.
+func (c *Cadence) restsAfter(batch []pending) map[string]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, e := range due {
-		taken := c.lastCall[e.Group]
-		wasLarge := taken[e] != "" && e.froze >= smallChange
-		if e.restsUntil = (time.Time{}); len(taken) > 0 && !wasLarge {
-			e.restsUntil = now.Add(min(e.MaxRest, leastRest+time.Duration(len(taken))*restPerSnapshot))
+	rests := map[string]time.Duration{}
+	for _, p := range batch {
+		rests[p.e.Group] = max(rests[p.e.Group], leastRest) + restPerSnapshot
+	}
+	for _, p := range batch {
+		if p.e.seen.Dirty >= smallChange {
+			delete(rests, p.e.Group)
 		}
+	}
+	return rests
+}
+
+func (c *Cadence) beginRests(due []*entry, rests map[string]time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	for _, e := range due {
+		e.restsUntil = now.Add(min(e.MaxRest, rests[e.Group]))
 	}
 }
 
+// rests reports whether the entry skips its rounds. A large change ends that, for its whole group.
 func (e *entry) rests(now time.Time) bool {
 	return now.Before(e.restsUntil) && e.seen.Dirty < smallChange
 }

@@ -51,12 +51,13 @@ func (c *Cadence) round(ctx context.Context) error {
 	c.recordChangeTimes(unsure, there, begun)
 	unchecked := c.recheckCursors(ctx, due)
 	batch := wholeSet(c.withSoundCursors(ctx, c.selectSnapshots(due, there, begun, exact, flushed)), due)
+	rests := c.restsAfter(batch)
 	err = c.takeRound(ctx, batch)
 	if exact && flushed {
 		c.proveIdle(due, there)
 	}
 	err = errors.Join(err, c.proveInstants(ctx, due))
-	c.beginRests(due, time.Now())
+	c.beginRests(due, rests)
 	c.publish(due)
 	return errors.Join(unchecked, err)
 }

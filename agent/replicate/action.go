@@ -27,6 +27,7 @@ const (
 	doLiftQuotas      kind = "lift quotas"
 	doMarkQuotas      kind = "record quotas"
 	doForgetQuotas    kind = "forget former quotas"
+	doForgetLacked    kind = "forget lacked properties"
 	doForgetBarrier   kind = "forget former barrier"
 	doNoteEnclosure   kind = "note closed directory"
 	doWritable        kind = "set writable"

@@ -53,6 +53,8 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.liftQuotasOfCopy(ctx)
 	case doForgetQuotas:
 		return w.forget(ctx, properties.LeftQuotaMark)
+	case doForgetLacked:
+		return w.forget(ctx, properties.Mark)
 	case doForgetBarrier:
 		return w.forget(ctx, zfs.PropBarrier)
 	case doNoteEnclosure:

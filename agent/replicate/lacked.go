@@ -26,19 +26,26 @@ func lackedProperties(own zfs.Properties) properties.Values {
 	return properties.Lacked(own)
 }
 
+// hasStaleLack reports whether an owner's mark still names lacked properties, as after an adoption. At its demotion they
+// would count again.
+func (s *state) hasStaleLack() bool {
+	return s.f.marks.Role == inventory.RolePrimary && len(properties.Lacked(s.f.ds.User)) > 0
+}
+
 // lacksProperties is the refusal to serve a dataset without these assignments.
 type lacksProperties struct{ assignments, dataset string }
 
 // Error implements error.
 func (e lacksProperties) Error() string {
-	return fmt.Sprintf("the share has %s, and this host's ZFS does not take that, so that the wrong people could use its files: it is not served. "+
-		"Upgrade ZFS and restart the agent, or serve it as it is with `zfs inherit %s %s` on its host", e.assignments, properties.Mark, display.ShellWord(e.dataset))
+	return fmt.Sprintf("it is not served, because the wrong people could use its files: the share has %s, which cannot be set on this host. "+
+		"Upgrade ZFS there and restart the agent, or promote another replica with --force. "+
+		"Or give that setting up, for all replicas: run `zfs inherit -r %s %s` there", e.assignments, properties.Mark, display.ShellWord(e.dataset))
 }
 
 // lackedPropertiesRules returns the rules that give a promoted copy the access properties that it lacks.
 func lackedPropertiesRules(s *state) []rule {
 	lacked := lackedProperties(s.f.ds.User)
-	if len(lacked) == 0 || s.resumes() {
+	if len(lacked) == 0 {
 		return nil
 	}
 	var assignments []string

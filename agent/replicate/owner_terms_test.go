@@ -92,6 +92,7 @@ func TestOnlyAnOwnerWithALeasePreparesItsDataset(t *testing.T) {
 		{"it has no mountpoint", together(unmounted, mishap("without a mountpoint")), doPath},
 		{"the root has a new mode", mishap("with a new root mode"), doRoot},
 		{"a reservation waits", withLocal(properties.QuotaMark, "reservation=4096"), doSetQuotas},
+		{"it notes a lacked property", withLocal(properties.Mark, "acltype=posix"), doForgetLacked},
 		{"a barrier is spent", withLocal(zfs.PropBarrier, "/p"), doForgetBarrier},
 		{"it lies in a closed directory", func(s *state) { s.enclosure = &barrier.Barrier{Dir: "/p"} }, doNoteEnclosure},
 	} {

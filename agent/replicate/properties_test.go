@@ -123,11 +123,24 @@ func TestPromotedCopyWithOtherACLsIsNotServed(t *testing.T) {
 				a.set(map[string]string{zfs.PropACLType: "posix"})
 				c.until("the copy lacks it", func() bool { return strings.Contains(b.report().GetError().GetMessage(), "cannot set") })
 				a.kill()
-				b.lease.set(2)
-				b.assign(b.active(2))
-				c.until("it says how to go on", func() bool {
-					return strings.Contains(b.report().GetError().GetMessage(), "`zfs inherit tarn:properties "+b.dataset()+"`")
-				})
+				var lineage []*tarnv1.LineageEntry
+				activate := func(epoch uint64) {
+					as := b.active(epoch)
+					lineage = append(lineage, &tarnv1.LineageEntry{Epoch: epoch, OwnerReplicaId: b.replica, BaseGuid: b.head()})
+					as.Lineage = lineage
+					b.lease.set(epoch)
+					b.assign(as)
+					c.until("it says how to go on", func() bool {
+						r := b.report()
+						return r.GetDemoteAck() == nil && strings.Contains(r.GetError().GetMessage(), "`zfs inherit -r tarn:properties "+b.dataset()+"`")
+					})
+				}
+				activate(2)
+				away := b.assignment(tarnv1.Role_ROLE_FENCED, 2)
+				away.OpId, away.Lineage = "op", lineage
+				b.assign(away)
+				c.until("it has stopped", func() bool { return b.report().GetDemoteAck() != nil })
+				activate(3) // the promotion away from it is cancelled
 				told, err := b.worker.serveProperties(t.Context())
 				c.must(err)
 				if _, exported := b.exported(); exported || b.report().GetWritable() || told.Values[zfs.PropACLType] != "posix" {

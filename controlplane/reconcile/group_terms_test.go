@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/controlplane/observe"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -97,17 +98,27 @@ func TestTreeIsStoppedBetweenItsRounds(t *testing.T) {
 	usual := func(sc *scene) {
 		sc.f.Preparing = &tarnv1.Preparation{OpId: "op", TargetReplicaId: "s-b", Since: sc.ago(3 * time.Second)}
 		sc.said("a").InUse, sc.said("a").Idle = &tarnv1.InUse{OpId: "op"}, false
-		sc.said("b").Lag, sc.s.heard("s-b").At = durationpb.New(time.Second), sc.obs.Now.Add(-time.Second)
+		sc.memberSaid("a").Idle = false
+		for _, seen := range []*observe.ReplicaSeen{sc.s.heard("s-b"), sc.member().heard(sc.memberOn("b").GetId())} {
+			seen.Report.Lag, seen.At = durationpb.New(time.Second), sc.obs.Now.Add(-time.Second)
+		}
+	}
+	nothingIsWritten := func(sc *scene) {
+		sc.member().fencing.Preparing, sc.memberSaid("a").InUse = sc.f.GetPreparing(), sc.said("a").GetInUse()
+		sc.said("a").Idle, sc.memberSaid("a").Idle = true, true
 	}
 	onItsWay := func(sc *scene) { sc.said("a").HeadGuid++ }
 	playScenes(t, newGroupScene, with(usual), verbsOf((*round).prepare), []variant{
 		{"the round has arrived", nil, begins},
 		{"it is on its way", with(onItsWay), "[]"},
 		{"it has not been taken yet", with(preparedFor(1500 * time.Millisecond)), "[]"},
-		{"nothing is written", with(preparedFor(time.Second), func(sc *scene) { sc.said("a").Idle = true }), begins},
-		{"the rounds never rest", with(onItsWay, preparedFor(time.Minute)), begins},
+		{"that of a member is on its way", with(func(sc *scene) { sc.memberSaid("a").HeadGuid++ }), "[]"},
+		{"nothing is written", with(preparedFor(time.Second), nothingIsWritten), begins},
+		{"a busy member gets more time", with(onItsWay, preparedFor(5200*time.Millisecond)), "[]"},
+		{"an idle one does not", with(onItsWay, preparedFor(5200*time.Millisecond), nothingIsWritten), begins},
+		{"the rounds never rest", with(onItsWay, preparedFor(6*time.Second)), begins},
 		{"little time is left", with(onItsWay, func(sc *scene) { sc.f.Preparing.Until = sc.ago(-5 * time.Second) }), begins},
-		{"a single share", with(onItsWay, func(sc *scene) { sc.s.GroupId = "" }), begins},
+		{"a single share", with(onItsWay, func(sc *scene) { sc.s.Tree = nil }), begins},
 	})
 }
 

@@ -130,7 +130,7 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 // after catchUpTime.
 func (r *round) acceptableLag(s *shareFacts) time.Duration {
 	if r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime {
-		return littleBehind
+		return r.roundTime(s)
 	}
 	return max(littleBehind, assignment.RPO(s.Share))
 }

@@ -61,17 +61,31 @@ func lacksNothing(s *shareFacts, target *tarnv1.Replica) bool {
 		owner.GetHeadGuid() == s.report(target.GetId()).GetHeadGuid()
 }
 
-// awaitsRound reports whether a tree is not stopped yet because a snapshot of this share is about to be sent, or on its way.
-// That stream would lengthen the pause. The owner rests between its rounds, unless much is written, so the wait is limited.
-// The target has to be caught up.
+// roundTime returns the time for one round of a share's snapshots in a preparation, and for the rest of a tree after it.
+func (r *round) roundTime(s *shareFacts) time.Duration {
+	return littleBehind + stopTimePerMember*time.Duration(r.progressOf(s).busy)
+}
+
+// awaitsRound reports whether a tree is not stopped yet because a round of its snapshots is about to be sent, or on its way.
+// Those streams would lengthen the pause. The wait is limited, since the rounds of large changes have no rest between them.
 func (r *round) awaitsRound(s *shareFacts, target *tarnv1.Replica) bool {
-	if s.GetGroupId() == "" || lacksNothing(s, target) {
+	waited := r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime())
+	if s.GetTree() == nil || waited >= r.roundTime(s) || r.timeLeft(s) <= catchUpTime {
 		return false
 	}
-	waited := r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime())
-	patience := catchUpTime + stopTimePerMember*time.Duration(r.progressOf(s).members)
+	for m, beside := range r.takers(s, target) {
+		if !r.hasRound(m, beside, waited) {
+			return true
+		}
+	}
+	return !r.hasRound(s, target, waited)
+}
+
+// hasRound reports whether the target has the owner's newest snapshot, and all that was written until age ago.
+func (r *round) hasRound(s *shareFacts, target *tarnv1.Replica, age time.Duration) bool {
 	seen := s.heard(target.GetId())
-	headAge := seen.Report.GetLag().AsDuration() + r.obs.Now.Sub(seen.At)
-	hasRound := headAge <= waited && seen.Report.GetHeadGuid() == s.report(s.owner()).GetHeadGuid()
-	return !hasRound && waited < patience && r.timeLeft(s) > catchUpTime
+	if seen == nil || seen.Report.GetHeadGuid() != s.report(s.owner()).GetHeadGuid() {
+		return false
+	}
+	return lacksNothing(s, target) || seen.Report.GetLag().AsDuration()+r.obs.Now.Sub(seen.At) <= age
 }

@@ -153,6 +153,22 @@ func TestCopyWithoutTheACLsIsServedOnlyOnceItHasThem(t *testing.T) {
 	`)
 }
 
+func TestShareWithoutItsACLsCanBeForcedBack(t *testing.T) {
+	replay(t, 1, cluster{Shape: withWitness, Hosts: 2}, `
+		0s tree a s1 s2 manual
+		0s calm
+		0s refuse-acls a/m s2
+		70s off s1
+		60s force a s2
+		20s expect-no-server a/m
+		0s boot s1
+		60s force a s1
+		100s expect-server a/m s1
+		0s expect-no-acls a s2
+		0s mend-disks
+	`)
+}
+
 func TestRollbackTakesNoMemberAway(t *testing.T) {
 	replay(t, 1, cluster{Shape: twoServers, Hosts: 2}, `
 		0s tree a s1 s2 manual

@@ -84,7 +84,8 @@ func (s switchover) consequences() (lines []string) {
 		lines = append(lines, "it is NOT SERVED while local accounts on "+s.place(s.to)+" would get in, whom "+command.Printable(dir)+" keeps out today; `tarn status` has the remedy")
 	}
 	if names := s.to.GetObserved().GetDifferingProperties(); len(names) > 0 {
-		lines = append(lines, "it is NOT SERVED while "+s.place(s.to)+" lacks the share's "+command.SomeOf(names)+", since the wrong people could use its files; `tarn status` has the remedy")
+		lines = append(lines, "the WRONG PEOPLE could use its files, since "+s.place(s.to)+" does not have the share's "+command.SomeOf(names)+
+			". So it is NOT SERVED, unless that host still runs tarn 0.9; `tarn status` has the remedy")
 	}
 	if datasetOf(s.owner()) != "" {
 		lines = append(lines, "quotas move with it; what `zfs allow` has given, and settings such as dedup and snapshot_limit, stay on "+s.place(s.owner()))

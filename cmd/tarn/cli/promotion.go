@@ -57,7 +57,8 @@ func promotionProgress(op *tarnv1.Promotion, r *tarnv1.Replica) (progress, error
 		if p.text = "the new active replica is starting"; p.done {
 			p.text = "the new active replica is served"
 		}
-		if e := r.GetObserved().GetError(); e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
+		switch e := r.GetObserved().GetError(); e.GetCode() {
+		case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER:
 			p.text += ": " + command.Printable(e.GetMessage())
 		}
 		return p, err
