@@ -12,8 +12,7 @@ import (
 	"tarn/zfs/memzfs"
 )
 
-func TestTreeRestsAfterARoundOfSmallChanges(t *testing.T) {
-	const members = 20 // they rest for 8 s
+func TestTreeRestsWhileItsChangesAreSmall(t *testing.T) {
 	large := strings.Repeat("x", smallChange)
 	for name, c := range map[string]struct {
 		maxRest time.Duration
@@ -23,14 +22,14 @@ func TestTreeRestsAfterARoundOfSmallChanges(t *testing.T) {
 		want []int
 	}{
 		"outside of a promotion":   {0, -1, -1, []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10}},
-		"small changes":            {time.Minute, -1, -1, []int{0, 8}},
+		"small changes":            {time.Minute, -1, -1, []int{0}},
 		"a short RPO":              {3 * time.Second, -1, -1, []int{0, 3, 6, 9}},
-		"a large change before it": {time.Minute, 0, -1, []int{0, 1, 9}},
+		"a large change before it": {time.Minute, 0, -1, []int{0, 1}},
 		"a large change within it": {time.Minute, 2, -1, []int{0, 6, 7}},
 		"a resync":                 {time.Minute, -1, 4, []int{0, 4}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rig(t, members, func(cadence *Cadence, fs *memzfs.Host, names []string) {
+			rig(t, 3, func(cadence *Cadence, fs *memzfs.Host, names []string) {
 				member := func(i int) Tracked {
 					m := track(names[i], time.Second)
 					m.Group, m.OneInstant, m.MaxRest = "g", true, c.maxRest

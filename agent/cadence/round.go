@@ -51,13 +51,11 @@ func (c *Cadence) round(ctx context.Context) error {
 	c.recordChangeTimes(unsure, there, begun)
 	unchecked := c.recheckCursors(ctx, due)
 	batch := wholeSet(c.withSoundCursors(ctx, c.selectSnapshots(due, there, begun, exact, flushed)), due)
-	rests := c.restsAfter(batch)
 	err = c.takeRound(ctx, batch)
 	if exact && flushed {
 		c.proveIdle(due, there)
 	}
 	err = errors.Join(err, c.proveInstants(ctx, due))
-	c.beginRests(due, rests)
 	c.publish(due)
 	return errors.Join(unchecked, err)
 }
@@ -245,6 +243,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 		}
 		e.seen.Dirty, e.seen.Used, e.seen.Mounted, e.seen.Listed = d.Written, d.Used, d.Mounted, begun
 		e.seen.SnapshotsUsed = d.SnapshotsUsed
+		e.beginRest(begun)
 		if e.seen.Below != there.Child(e.Dataset) {
 			e.seen.Below = there.Child(e.Dataset)
 			defer e.Notify()

@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"testing"
@@ -46,6 +47,30 @@ func TestLastWriteIsSentAlthoughTheHeadMayBeReused(t *testing.T) {
 	a.write("last\n")
 	c.activate(b, a, 2, c.demote(a, b, 1))
 	c.reads(b, b.dataset(), "last\n")
+}
+
+// snapshottedAtUnmount is a storage on which another tool takes a snapshot just before each unmount.
+type snapshottedAtUnmount struct{ testStorage }
+
+func (s snapshottedAtUnmount) Unmount(ctx context.Context, name string, force bool) error {
+	return errors.Join(s.Snapshot(ctx, name+"@hourly"), s.testStorage.Unmount(ctx, name, force))
+}
+
+func TestStoppedSourceVouchesOnlyForSnapshotsThatItKnows(t *testing.T) {
+	for _, surprised := range []bool{false, true} {
+		c, a, b := pairOn(t, func(t *testing.T, i int) testStorage {
+			if i == 0 && surprised {
+				return snapshottedAtUnmount{inMemory(t, i)}
+			}
+			return inMemory(t, i)
+		})
+		c.until("in sync", inSync(a, b))
+		head := zfs.GUID(a.head())
+		c.demote(a, b, 1)
+		if g, err := a.worker.Grant(b.id); err != nil || (g.BeforeFinal == head) == surprised {
+			t.Errorf("with another tool's snapshot: %t; the head was %v, and the grant has %v: %v", surprised, head, g.BeforeFinal, err)
+		}
+	}
 }
 
 // remountsOnlyAlone is a storage whose mounts stay read-only if readonly is not the only property that is set.

@@ -136,4 +136,13 @@ func TestStoppingSourceListsOnlyForACopyThatIsBehind(t *testing.T) {
 	if got := c.pull(t); got != "b" {
 		t.Errorf("a copy that is behind gets %q", got)
 	}
+	stop()
+	b, _ := c.grant.Stopping.Named("b")
+	c.grant.BeforeFinal, calls = b.GUID, nil
+	req.Have = []zfs.GUID{c.grant.BeforeFinal}
+	p, err = c.client.Pull(t.Context(), req)
+	fatal(t, err)
+	if p.Close(); p.Step.ToName != "final" || slices.Contains(calls, "list") {
+		t.Errorf("a copy that lacks only the final snapshot gets %+v, after the calls %v", p.Step, calls)
+	}
 }

@@ -129,8 +129,12 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 // acceptableLag returns the lag with which a prepared promotion may begin now. It rises to the RPO
 // after catchUpTime.
 func (r *round) acceptableLag(s *shareFacts) time.Duration {
-	if r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime {
-		return r.roundTime(s)
+	if r.preparedFor(s) < catchUpTime {
+		return littleBehind
 	}
 	return max(littleBehind, assignment.RPO(s.Share))
+}
+
+func (r *round) preparedFor(s *shareFacts) time.Duration {
+	return r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime())
 }

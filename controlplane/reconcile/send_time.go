@@ -12,6 +12,8 @@ const (
 	soon = time.Second
 	// endless stands in for the send time of a backlog whose size has not been measured yet.
 	endless = time.Hour
+	// roundTimePerMember lengthens the wait for a round of a tree, for each busy member.
+	roundTimePerMember = time.Second
 )
 
 // sendTime estimates how long it takes to send the data that a target lacks, at the lower of the
@@ -44,9 +46,11 @@ func (r *round) stopsBriefly(s *shareFacts, target *tarnv1.Replica, lag time.Dur
 	switch {
 	case lacksNothing(s, target):
 		return true
+	case !known && s.GetGroupId() != "" && r.hasRound(s, target): // its owner takes no other one while the changes are small
+		return true
 	case !known:
 		return lag <= r.acceptableLag(s)
-	case r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime:
+	case r.preparedFor(s) < catchUpTime:
 		return takes <= soon
 	}
 	return takes <= littleBehind
@@ -61,31 +65,29 @@ func lacksNothing(s *shareFacts, target *tarnv1.Replica) bool {
 		owner.GetHeadGuid() == s.report(target.GetId()).GetHeadGuid()
 }
 
-// roundTime returns the time for one round of a share's snapshots in a preparation, and for the rest of a tree after it.
-func (r *round) roundTime(s *shareFacts) time.Duration {
-	return littleBehind + stopTimePerMember*time.Duration(r.progressOf(s).busy)
-}
-
 // awaitsRound reports whether a tree is not stopped yet because a round of its snapshots is about to be sent, or on its way.
 // Those streams would lengthen the pause. The wait is limited, since the rounds of large changes have no rest between them.
 func (r *round) awaitsRound(s *shareFacts, target *tarnv1.Replica) bool {
-	waited := r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime())
-	if s.GetTree() == nil || waited >= r.roundTime(s) || r.timeLeft(s) <= catchUpTime {
+	if s.GetTree() == nil {
+		return false
+	}
+	patience := littleBehind + roundTimePerMember*time.Duration(r.progressOf(s).busy)
+	if r.preparedFor(s) >= patience || r.timeLeft(s) <= catchUpTime {
 		return false
 	}
 	for m, beside := range r.takers(s, target) {
-		if !r.hasRound(m, beside, waited) {
+		if !r.hasRound(m, beside) {
 			return true
 		}
 	}
-	return !r.hasRound(s, target, waited)
+	return !r.hasRound(s, target)
 }
 
-// hasRound reports whether the target has the owner's newest snapshot, and all that was written until age ago.
-func (r *round) hasRound(s *shareFacts, target *tarnv1.Replica, age time.Duration) bool {
+// hasRound reports whether the target has the owner's newest snapshot, and all that was written before the preparation.
+func (r *round) hasRound(s *shareFacts, target *tarnv1.Replica) bool {
 	seen := s.heard(target.GetId())
 	if seen == nil || seen.Report.GetHeadGuid() != s.report(s.owner()).GetHeadGuid() {
 		return false
 	}
-	return lacksNothing(s, target) || seen.Report.GetLag().AsDuration()+r.obs.Now.Sub(seen.At) <= age
+	return lacksNothing(s, target) || seen.Report.GetLag().AsDuration()+r.obs.Now.Sub(seen.At) <= r.preparedFor(s)
 }
