@@ -19,6 +19,17 @@ func (c *Cadence) mayRest(due []*entry) bool {
 	return slices.ContainsFunc(due, func(e *entry) bool { return e.MaxRest > 0 })
 }
 
+// awaitFellows leaves the first round to the last member that learns of the promotion. Otherwise each would cause one.
+// The caller holds Cadence.mu.
+func (c *Cadence) awaitFellows(e *entry) {
+	for _, other := range c.all {
+		if other.Group == e.Group && other.MaxRest == 0 {
+			e.due, e.restsUntil = time.Now().Add(e.Every), time.Now().Add(e.MaxRest)
+			return
+		}
+	}
+}
+
 // beginRest follows the measurement of a round. The caller holds Cadence.mu.
 func (e *entry) beginRest(now time.Time) {
 	if e.restsUntil = now; e.seen.Dirty < smallChange {

@@ -76,3 +76,27 @@ func TestTreeRestsWhileItsChangesAreSmall(t *testing.T) {
 		})
 	}
 }
+
+func TestTreeTakesOneRoundWhenItsMembersLearnOfAPromotionInTurn(t *testing.T) {
+	rig(t, 3, func(c *Cadence, fs *memzfs.Host, names []string) {
+		for _, name := range names {
+			m := track(name, time.Hour)
+			m.Group = "g"
+			c.Set(m)
+		}
+		synctest.Wait()
+		before, _ := c.Tracking(names[0])
+		for _, name := range names {
+			if err := fs.Write(names[0], "x", true); err != nil {
+				t.Fatal(err)
+			}
+			m := track(name, time.Second)
+			m.Group, m.MaxRest = "g", time.Minute
+			c.Set(m)
+			<-time.After(3 * time.Second) // the clock of the bubble
+		}
+		if after, _ := c.Tracking(names[0]); after.Taken != before.Taken+1 || after.Dirty != 0 {
+			t.Errorf("%d rounds have left %d bytes", after.Taken-before.Taken, after.Dirty)
+		}
+	})
+}
