@@ -31,11 +31,6 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	if err != nil || found[0].GUID == 0 || !w.catalog.Add(asked, found[0]) {
 		return fmt.Errorf("read final snapshot back: %w", cmp.Or(err, zfs.ErrNotExist))
 	}
-	if knowsNewest := s.f.ds.Newest == s.f.versions.Newest().Name; knowsNewest {
-		w.mu.Lock()
-		w.view.beforeFinal = s.previous
-		w.mu.Unlock()
-	}
 	s.f.versions, s.f.ds.Written = w.catalog.Versions(), 0
 	return nil
 }

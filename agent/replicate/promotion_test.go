@@ -56,20 +56,16 @@ func (s snapshottedAtUnmount) Unmount(ctx context.Context, name string, force bo
 	return errors.Join(s.Snapshot(ctx, name+"@hourly"), s.testStorage.Unmount(ctx, name, force))
 }
 
-func TestStoppedSourceVouchesOnlyForSnapshotsThatItKnows(t *testing.T) {
-	for _, surprised := range []bool{false, true} {
-		c, a, b := pairOn(t, func(t *testing.T, i int) testStorage {
-			if i == 0 && surprised {
-				return snapshottedAtUnmount{inMemory(t, i)}
-			}
-			return inMemory(t, i)
-		})
-		c.until("in sync", inSync(a, b))
-		head := zfs.GUID(a.head())
-		c.demote(a, b, 1)
-		if g, err := a.worker.Grant(b.id); err != nil || (g.BeforeFinal == head) == surprised {
-			t.Errorf("with another tool's snapshot: %t; the head was %v, and the grant has %v: %v", surprised, head, g.BeforeFinal, err)
-		}
+// The source sends its final snapshot without a further listing.
+func TestStoppedSourceKnowsTheSnapshotBeforeItsFinalOne(t *testing.T) {
+	c, a, b := pairOn(t, func(t *testing.T, i int) testStorage {
+		return []testStorage{snapshottedAtUnmount{inMemory(t, i)}, inMemory(t, i)}[i]
+	})
+	c.until("in sync", inSync(a, b))
+	c.demote(a, b, 1)
+	g, err := a.worker.Grant(b.id)
+	if _, known := g.Stopping.Named("hourly"); !known {
+		t.Errorf("the grant has %v: %v", g.Stopping, err)
 	}
 }
 

@@ -194,7 +194,7 @@ func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stale = w.stale || w.s.f.ds == nil || firstStage(w.s.a, old) == outside && !w.s.isTarget()
 	w.mu.Lock()
 	w.view.clock.reset()
-	w.view.gone, w.view.beforeFinal = nil, 0
+	w.view.gone = nil
 	w.mu.Unlock()
 	w.log.Info("assigned", "role", w.s.a.GetRole(), "epoch", w.s.a.GetEpoch(), "before", old.GetRole())
 }

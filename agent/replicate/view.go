@@ -33,7 +33,6 @@ type view struct {
 	gone         map[zfs.GUID]bool // see retention.Config.Gone; it is replaced, never changed
 	quota        bool              // the dataset has one
 	lastState    zfs.GUID
-	beforeFinal  zfs.GUID     // see stream.Grant
 	listable     *zfs.History // see Worker.listable
 	flags        string       // of the streams by which the dataset was received
 	own          bool         // the dataset exists, and has the replica's marks

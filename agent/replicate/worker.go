@@ -235,7 +235,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 		g.Comparisons = w.cfg.Comparisons
 	}
 	if demotes(w.assigned) {
-		g.Stopping, g.BeforeFinal = w.catalog.Versions(), w.view.beforeFinal
+		g.Stopping = w.catalog.Versions()
 	}
 	if w.view.report == nil {
 		g.Refusal = fmt.Errorf("replica %s has not read its marks yet: %w", w.cfg.ReplicaID, stream.ErrNothing)

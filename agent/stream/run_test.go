@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
 )
@@ -136,13 +137,14 @@ func TestStoppingSourceListsOnlyForACopyThatIsBehind(t *testing.T) {
 	if got := c.pull(t); got != "b" {
 		t.Errorf("a copy that is behind gets %q", got)
 	}
+	req.Have = []zfs.GUID{c.grant.Stopping.Newest().GUID}
+	final := naming.Final(c.grant.Epoch, time.Now())
+	c.snapshot(t, final, "d")
 	stop()
-	b, _ := c.grant.Stopping.Named("b")
-	c.grant.BeforeFinal, calls = b.GUID, nil
-	req.Have = []zfs.GUID{c.grant.BeforeFinal}
+	calls = nil
 	p, err = c.client.Pull(t.Context(), req)
 	fatal(t, err)
-	if p.Close(); p.Step.ToName != "final" || slices.Contains(calls, "list") {
+	if p.Close(); p.Step.ToName != final || slices.Contains(calls, "list") {
 		t.Errorf("a copy that lacks only the final snapshot gets %+v, after the calls %v", p.Step, calls)
 	}
 }

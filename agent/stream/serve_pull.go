@@ -83,7 +83,7 @@ func checkOffer(ctx context.Context, g Grant, offered []zfs.GUID, common zfs.GUI
 // anybody may have taken a snapshot, unless the receiver is still behind the last listing, or a stopping source knows
 // what it lacks. It retries once if a snapshot disappears meanwhile.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
-	if req.hasOnly(g.Stopping.Newest().GUID) || req.hasOnly(g.BeforeFinal) {
+	if req.hasOnly(g.Stopping.Newest().GUID) || req.hasOnly(beforeFinal(g)) {
 		if p, src, err := s.begin(ctx, g, newBacklog(g.Stopping), req); err == nil {
 			return p, src, nil
 		}
@@ -107,6 +107,16 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 			return p, src, err
 		}
 	}
+}
+
+// beforeFinal returns the snapshot before the final one of a stopping source, or 0. The source has looked for others
+// between them after its unmount.
+func beforeFinal(g Grant) zfs.GUID {
+	snapshots := g.Stopping.Snapshots()
+	if !naming.IsFinal(snapshots.Newest().Name, g.Epoch) {
+		return 0
+	}
+	return snapshots[:len(snapshots)-1].Newest().GUID
 }
 
 // hasOnly reports whether head is the receiver's newest snapshot, and no part of another one has arrived or is wanted.

@@ -82,8 +82,6 @@ type Grant struct {
 	// Stopping has the versions that the source knows of while it stops for a promotion, and is otherwise nil. Clients
 	// wait then, and the promotion itself compares the heads.
 	Stopping zfs.History
-	// BeforeFinal is the snapshot that was the dataset's newest when it had stopped, or 0 if that is unknown.
-	BeforeFinal zfs.GUID
 	// LastOnly leaves out all snapshots before that one, also users'.
 	LastOnly bool
 	// Properties reads the share's ZFS properties. Optional.
