@@ -34,7 +34,7 @@ func (c *Cadence) round(ctx context.Context) error {
 	}
 	begun := time.Now()
 	flushed := c.flush(ctx, due)
-	exact, err := c.syncPool(ctx, c.resyncing(due) || c.mayRest(due))
+	exact, err := c.syncPool(ctx, c.resyncing(due))
 	if err != nil {
 		return err
 	}
@@ -243,7 +243,6 @@ func (c *Cadence) selectSnapshots(due []*entry, there *inventory.View, begun tim
 		}
 		e.seen.Dirty, e.seen.Used, e.seen.Mounted, e.seen.Listed = d.Written, d.Used, d.Mounted, begun
 		e.seen.SnapshotsUsed = d.SnapshotsUsed
-		e.beginRest(begun)
 		if e.seen.Below != there.Child(e.Dataset) {
 			e.seen.Below = there.Child(e.Dataset)
 			defer e.Notify()

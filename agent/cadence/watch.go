@@ -62,8 +62,8 @@ func (c *Cadence) recordWritten(there *inventory.View, begun time.Time) {
 	}
 }
 
-// watched reports whether a replica needs polling: it has secondaries and a head, and its snapshots
-// may be further apart than pollEvery.
+// watched reports whether a replica needs polling: it has secondaries and a head, and its snapshot
+// interval is longer than pollEvery.
 func (e *entry) watched() bool {
-	return len(e.Peers) > 0 && max(e.Every, e.MaxRest) > pollEvery && e.seen.Head.GUID != 0
+	return len(e.Peers) > 0 && e.Every > pollEvery && e.seen.Head.GUID != 0
 }

@@ -48,9 +48,6 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	if t.OneInstant || slices.ContainsFunc(a.GetPeers(), (*tarnv1.Peer).GetMayRest) {
 		t.Group = a.GetGroupId()
 	}
-	if isPaced := a.GetOptions().GetRateLimit() > 0; t.Group != "" && a.GetPreparingOpId() != "" && !isPaced { // at a low rate no change is small
-		t.MaxRest = min(a.GetRpo().AsDuration()/4, time.Minute)
-	}
 	if a.GetMirror() != nil {
 		t.Peers = nil // they only fetch a user's snapshot, so the brick needs no others
 	}

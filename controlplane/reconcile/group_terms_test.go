@@ -5,9 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
-	"tarn/controlplane/observe"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -88,45 +85,6 @@ func TestTermsOfAPreparationBesideADestroyedMember(t *testing.T) {
 	}, []variant{
 		{"it goes on with what its copy has", nil, begins},
 		{"it would take the others back", with(atOneInstant), "has yet to leave the group"},
-	})
-}
-
-func TestTreeIsStoppedBetweenItsRounds(t *testing.T) {
-	preparedFor := func(d time.Duration) change {
-		return func(sc *scene) { sc.f.Preparing.Since = sc.ago(d) }
-	}
-	lagOf := func(d time.Duration) change {
-		return func(sc *scene) {
-			for _, seen := range []*observe.ReplicaSeen{sc.s.heard("s-b"), sc.member().heard(sc.memberOn("b").GetId())} {
-				seen.Report.Lag, seen.At = durationpb.New(d-time.Second), sc.obs.Now.Add(-time.Second)
-			}
-		}
-	}
-	usual := func(sc *scene) {
-		sc.f.Preparing = &tarnv1.Preparation{OpId: "op", TargetReplicaId: "s-b", Since: sc.ago(3 * time.Second)}
-		sc.said("a").InUse, sc.said("a").Idle = &tarnv1.InUse{OpId: "op"}, false
-		sc.memberSaid("a").Idle, sc.member().fencing.Preparing = false, sc.f.GetPreparing()
-	}
-	nothingIsWritten := func(sc *scene) {
-		sc.memberSaid("a").InUse = sc.said("a").GetInUse()
-		sc.said("a").Idle, sc.memberSaid("a").Idle = true, true
-	}
-	isSingle := func(sc *scene) { sc.s.Tree, sc.s.GroupId = nil, "" }
-	onItsWay := func(sc *scene) { sc.said("a").HeadGuid++ }
-	playScenes(t, newGroupScene, with(usual, lagOf(2*time.Second)), verbsOf((*round).prepare), []variant{
-		{"the round has arrived", nil, begins},
-		{"it is on its way", with(onItsWay), "[]"},
-		{"it has not been taken yet", with(preparedFor(1500 * time.Millisecond)), "[]"},
-		{"that of a member is on its way", with(func(sc *scene) { sc.memberSaid("a").HeadGuid++ }), "[]"},
-		{"nothing is written", with(preparedFor(time.Second), nothingIsWritten), begins},
-		{"a busy member gets more time", with(onItsWay, preparedFor(5200*time.Millisecond)), "[]"},
-		{"an idle one does not", with(onItsWay, preparedFor(5200*time.Millisecond), nothingIsWritten), begins},
-		{"the rounds never rest", with(onItsWay, preparedFor(6*time.Second)), begins},
-		{"they have rested since one arrived", with(timePasses, preparedFor(10*time.Second), lagOf(8*time.Second)), begins},
-		{"the same for a single share", with(timePasses, preparedFor(10*time.Second), lagOf(8*time.Second), isSingle), "[]"},
-		{"the last one is from before", with(timePasses, preparedFor(7*time.Second), lagOf(8*time.Second)), "[]"},
-		{"little time is left", with(onItsWay, func(sc *scene) { sc.f.Preparing.Until = sc.ago(-5 * time.Second) }), begins},
-		{"a single share", with(onItsWay, isSingle), begins},
 	})
 }
 

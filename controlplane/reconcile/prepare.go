@@ -51,7 +51,7 @@ func (r *round) prepare(s *shareFacts) {
 	case r.inContainers(s) != "":
 		r.cancel(s, p.GetOpId(), target.GetId(), "the share is mounted in containers or services on its host"+opened+r.inContainers(s), " "+AdviceOnContainers)
 	case r.ready(s, target):
-		if r.mayStop(s) && !r.awaitsRound(s, target) {
+		if r.mayStop(s) {
 			r.begin(s)
 		}
 	case r.timeUp(s):
@@ -129,12 +129,8 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 // acceptableLag returns the lag with which a prepared promotion may begin now. It rises to the RPO
 // after catchUpTime.
 func (r *round) acceptableLag(s *shareFacts) time.Duration {
-	if r.preparedFor(s) < catchUpTime {
+	if r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime {
 		return littleBehind
 	}
 	return max(littleBehind, assignment.RPO(s.Share))
-}
-
-func (r *round) preparedFor(s *shareFacts) time.Duration {
-	return r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime())
 }

@@ -14,8 +14,7 @@ const stopTimePerMember = 300 * time.Millisecond
 
 // progress describes the promotion of a share, or of its whole group.
 type progress struct {
-	// busy counts the members that are not known to be idle.
-	members, busy int
+	members int
 	// moved is when an owner or a target last advanced.
 	moved time.Time
 }
@@ -29,12 +28,6 @@ func (r *round) progressOf(s *shareFacts) progress {
 	group, _ := r.view.Share(id)
 	members := r.view.MembersOf(group)
 	p.members = len(members)
-	for _, m := range members {
-		owner, _ := r.view.Replica(m.GetFencing().GetOwnerReplicaId())
-		if seen := r.obs.Replica(owner); seen == nil || !seen.Report.GetIdle() {
-			p.busy++
-		}
-	}
 	for _, m := range append(slices.Clip(members), group) {
 		if at := r.lastAdvance(m.GetFencing()); at.After(p.moved) && raftfsm.InPromotion(m, s.fencing.GetOpId()) {
 			p.moved = at

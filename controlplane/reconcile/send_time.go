@@ -12,8 +12,6 @@ const (
 	soon = time.Second
 	// endless stands in for the send time of a backlog whose size has not been measured yet.
 	endless = time.Hour
-	// roundTimePerMember lengthens the wait for a round of a tree, for each busy member.
-	roundTimePerMember = time.Second
 )
 
 // sendTime estimates how long it takes to send the data that a target lacks, at the lower of the
@@ -46,11 +44,9 @@ func (r *round) stopsBriefly(s *shareFacts, target *tarnv1.Replica, lag time.Dur
 	switch {
 	case lacksNothing(s, target):
 		return true
-	case !known && s.GetGroupId() != "" && r.hasRound(s, target): // its owner takes no other one while the changes are small
-		return true
 	case !known:
 		return lag <= r.acceptableLag(s)
-	case r.preparedFor(s) < catchUpTime:
+	case r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime:
 		return takes <= soon
 	}
 	return takes <= littleBehind
@@ -63,31 +59,4 @@ func lacksNothing(s *shareFacts, target *tarnv1.Replica) bool {
 	owner := s.report(s.owner())
 	return owner.GetInUse().GetOpId() == s.fencing.GetPreparing().GetOpId() && owner.GetIdle() &&
 		owner.GetHeadGuid() == s.report(target.GetId()).GetHeadGuid()
-}
-
-// awaitsRound reports whether a tree is not stopped yet because a round of its snapshots is about to be sent, or on its way.
-// Those streams would lengthen the pause. The wait is limited, since the rounds of large changes have no rest between them.
-func (r *round) awaitsRound(s *shareFacts, target *tarnv1.Replica) bool {
-	if s.GetTree() == nil {
-		return false
-	}
-	patience := littleBehind + roundTimePerMember*time.Duration(r.progressOf(s).busy)
-	if r.preparedFor(s) >= patience || r.timeLeft(s) <= catchUpTime {
-		return false
-	}
-	for m, beside := range r.takers(s, target) {
-		if !r.hasRound(m, beside) {
-			return true
-		}
-	}
-	return !r.hasRound(s, target)
-}
-
-// hasRound reports whether the target has the owner's newest snapshot, and all that was written before the preparation.
-func (r *round) hasRound(s *shareFacts, target *tarnv1.Replica) bool {
-	seen := s.heard(target.GetId())
-	if seen == nil || seen.Report.GetHeadGuid() != s.report(s.owner()).GetHeadGuid() {
-		return false
-	}
-	return lacksNothing(s, target) || seen.Report.GetLag().AsDuration()+r.obs.Now.Sub(seen.At) <= r.preparedFor(s)
 }

@@ -56,8 +56,6 @@ func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
 	case w != Wait{}:
 	case !r.ready(s, target):
 		w = r.whyNotReady(s, target, detail)
-	case r.awaitsRound(s, target):
-		w = Wait{tarnv1.WaitReason_WAIT_REASON_CATCH_UP, "the target to receive the newest snapshot"}
 	case !r.mayStop(s):
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TURN, fmt.Sprintf("its turn: a host stops %d shares at a time", stopsAtOnce)}
 	default:
