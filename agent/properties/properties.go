@@ -78,7 +78,7 @@ func Trusted(values Values) (trusted Values, beyond int) {
 }
 
 // Of derives the share's values from own, the properties of its active replica. If the host overrode a
-// value while the replica was a copy, Of returns the share's original value from Mark.
+// value while the replica was a copy, or could not set it, Of returns the share's original value from Mark.
 func Of(own zfs.Properties) (values Values, beyond int) {
 	values, overridden := Values{}, noteOf(own).values
 	for name, p := range own {
@@ -92,6 +92,7 @@ func Of(own zfs.Properties) (values Values, beyond int) {
 			}
 		}
 	}
+	maps.Copy(values, Lacked(own))
 	return Trusted(values)
 }
 
@@ -100,6 +101,15 @@ func Lacked(own zfs.Properties) Values {
 	values := noteOf(own).values
 	maps.DeleteFunc(values, func(name, _ string) bool { return zfs.ClassOf(name) != zfs.ClassAccess })
 	return values
+}
+
+// MarkWithoutLacked returns the value of Mark without those properties.
+func MarkWithoutLacked(own zfs.Properties) string {
+	n := noteOf(own)
+	for name := range Lacked(own) {
+		delete(n.values, name)
+	}
+	return n.String()
 }
 
 // Local returns the replicated properties that are set on the dataset itself, and its Mark. A clone

@@ -82,3 +82,16 @@ func FuzzMark(f *testing.F) {
 		}
 	})
 }
+
+func TestCopyPassesOnWhatItLacks(t *testing.T) {
+	own := zfs.Properties{
+		Mark:            {Value: "acltype=posix&compression=lz4", Source: zfs.SourceLocal},
+		zfs.PropACLType: {Value: "off", Source: zfs.SourceLocal},
+	}
+	if values, _ := Of(own); values[zfs.PropACLType] != "posix" {
+		t.Errorf("the share is said to have %v", values)
+	}
+	if rest := MarkWithoutLacked(own); rest != "compression=lz4" {
+		t.Errorf("the mark becomes %q", rest)
+	}
+}

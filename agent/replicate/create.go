@@ -63,6 +63,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 	values, _ := properties.Of(own) // a source in place inherits from other parents
 	values = properties.Initial(values, parent)
 	maps.Copy(values, properties.Local(own))
+	maps.Copy(values, properties.Lacked(own))
 	return w.withShareProps(values, props, clone)
 }
 

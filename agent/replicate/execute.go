@@ -54,7 +54,7 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 	case doForgetQuotas:
 		return w.forget(ctx, properties.LeftQuotaMark)
 	case doForgetLacked:
-		return w.forget(ctx, properties.Mark)
+		return w.writePropertiesMark(ctx, properties.MarkWithoutLacked(w.s.f.ds.User))
 	case doForgetBarrier:
 		return w.forget(ctx, zfs.PropBarrier)
 	case doNoteEnclosure:

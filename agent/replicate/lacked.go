@@ -7,27 +7,16 @@ import (
 	"strings"
 
 	"tarn/agent/inventory"
-	"tarn/agent/naming"
 	"tarn/agent/properties"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
-	"tarn/zfs"
 )
 
 // A copy may be promoted although it could not set the share's access properties. It becomes the owner only once it has
 // them, or a person has waived them.
 
-// lackedProperties returns the share's access properties that a dataset could not set as a copy. An owner lacks none,
-// since its own values are the share's.
-func lackedProperties(own zfs.Properties) properties.Values {
-	if own[naming.MarkRole].Value == inventory.RolePrimary {
-		return nil
-	}
-	return properties.Lacked(own)
-}
-
-// hasStaleLack reports whether an owner's mark still names lacked properties, as after an adoption. At its demotion they
-// would count again.
+// hasStaleLack reports whether an owner's mark still names lacked properties, as after an adoption. Its own values are
+// the share's.
 func (s *state) hasStaleLack() bool {
 	return s.f.marks.Role == inventory.RolePrimary && len(properties.Lacked(s.f.ds.User)) > 0
 }
@@ -38,14 +27,14 @@ type lacksProperties struct{ assignments, dataset string }
 // Error implements error.
 func (e lacksProperties) Error() string {
 	return fmt.Sprintf("it is not served, because the wrong people could use its files: the share has %s, which cannot be set on this host. "+
-		"Upgrade ZFS there and restart the agent, or promote another replica with --force. "+
-		"Or give that setting up, for all replicas: run `zfs inherit -r %s %s` there", e.assignments, properties.Mark, display.ShellWord(e.dataset))
+		"Upgrade ZFS there and restart the agent, or promote another replica with --force, if it has one. "+
+		"Or give all replicas the properties that it has here: run `zfs inherit -r %s %s` there", e.assignments, properties.Mark, display.ShellWord(e.dataset))
 }
 
 // lackedPropertiesRules returns the rules that give a promoted copy the access properties that it lacks.
 func lackedPropertiesRules(s *state) []rule {
-	lacked := lackedProperties(s.f.ds.User)
-	if len(lacked) == 0 {
+	lacked := properties.Lacked(s.f.ds.User)
+	if len(lacked) == 0 || s.hasStaleLack() {
 		return nil
 	}
 	var assignments []string

@@ -187,23 +187,26 @@ func (w *Worker) applyProperties(ctx context.Context, c properties.Change) error
 }
 
 // noteProperties updates the tarn:properties mark if the planned change requires it.
-func (w *Worker) noteProperties(ctx context.Context) (err error) {
+func (w *Worker) noteProperties(ctx context.Context) error {
 	p := &w.s.props
-	switch {
-	case !p.change.Remark:
+	if !p.change.Remark {
 		return nil
-	case p.change.Mark == "": // old ZFS versions cannot set an empty value
-		err = w.cfg.Engine.Inherit(ctx, w.l.dataset(), properties.Mark)
-	default:
-		err = w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{properties.Mark: p.change.Mark})
 	}
-	if err != nil {
+	if err := w.writePropertiesMark(ctx, p.change.Mark); err != nil {
 		return err
 	}
-	p.own, p.read, w.s.touched = maps.Clone(p.own), time.Now(), true
+	p.own, p.read = maps.Clone(p.own), time.Now()
 	p.own[properties.Mark] = zfs.Property{Value: p.change.Mark, Source: zfs.SourceLocal}
 	p.plan()
 	return nil
+}
+
+func (w *Worker) writePropertiesMark(ctx context.Context, value string) error {
+	if value == "" { // old ZFS versions cannot set an empty value
+		return w.forget(ctx, properties.Mark)
+	}
+	w.s.touched = true
+	return w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{properties.Mark: value})
 }
 
 // askProperties requests the share's properties from a source, and drops the values that must not be
@@ -263,7 +266,6 @@ func (w *Worker) takeListing() {
 // properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
-	maps.Copy(values, lackedProperties(own))
 	found, _ := w.barrier.Load().(string)
 	if values[zfs.PropBarrier] = publishedBarrier(own, found); values[zfs.PropBarrier] == "" {
 		delete(values, zfs.PropBarrier)
