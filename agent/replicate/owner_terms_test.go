@@ -92,7 +92,6 @@ func TestOnlyAnOwnerWithALeasePreparesItsDataset(t *testing.T) {
 		{"it has no mountpoint", together(unmounted, mishap("without a mountpoint")), doPath},
 		{"the root has a new mode", mishap("with a new root mode"), doRoot},
 		{"a reservation waits", withLocal(properties.QuotaMark, "reservation=4096"), doSetQuotas},
-		{"it notes a lacked property", withLocal(properties.Mark, "acltype=posix"), doForgetLacked},
 		{"a barrier is spent", withLocal(zfs.PropBarrier, "/p"), doForgetBarrier},
 		{"it lies in a closed directory", func(s *state) { s.enclosure = &barrier.Barrier{Dir: "/p"} }, doNoteEnclosure},
 	} {
@@ -113,6 +112,7 @@ func TestStepsOfAServingOwner(t *testing.T) {
 		{"it notes peers whose holds it cannot list", together(unlisted, hasPeer), doNotePeers},
 		{"it has none", unlisted, doIdle},
 		{"it can list them", hasPeer, doIdle},
+		{"it notes a lacked property", withLocal(properties.Mark, "acltype=posix"), doForgetLacked},
 		{"a new mount begins with the export", remounts, doUnexport},
 		{"and is skipped if that stays", together(remounts, fails(doUnexport)), doWritable},
 		{"a mount at a former path ends", together(astray, mishap("with open files")), doUnmount},
