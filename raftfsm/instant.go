@@ -119,10 +119,3 @@ func (tx *txn) takeNameOfInstant(m *tarnv1.Share) {
 	tx.renameMember(next, group, name)
 	tx.saveShare(m, next)
 }
-
-// touchTrees has the assignments of all groups sent again, since their default has changed.
-func (tx *txn) touchTrees() {
-	for m := range tx.s.shares.from(shareByGroup, &tarnv1.Share{}, func(s *tarnv1.Share) bool { return s.GetGroupId() != "" }) {
-		tx.touchShare(m.GetId())
-	}
-}

@@ -108,7 +108,7 @@ func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) *Error {
 	former := tx.s.minVersion
 	if tx.s.minVersion = max(former, c.GetVersion()); former < Version15 && tx.s.minVersion >= Version15 {
 		tx.keepMembersAsTheyAre()
-		tx.touchTrees()
+		tx.touchAllShares() // assignments depend on the version
 	}
 	tx.s.outcomeBytes = 0 // outcomeSize depends on the version
 	for kept := range tx.s.outcomes.all() {

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -120,4 +121,15 @@ func (n *node) promoteAll() {
 	n.do(&raftv1.DeleteReplica{Id: "busy-r1", Force: true})
 	n.do(&raftv1.ResizeShare{Id: "rep", NewSizeGib: 9})
 	n.do(&raftv1.DeleteSnapshot{Id: "snap"})
+}
+
+func TestStepToVersion15ConcernsAllShares(t *testing.T) {
+	n := busyWorld(t)
+	before := n.f.View().Index()
+	n.do(&raftv1.SetCommandVersion{Version: Version15})
+	for r := range n.f.View().Replicas() {
+		if changed, known := n.f.View().HostChanges(r.GetHostId(), before); known && !slices.Contains(changed, r.GetShareId()) {
+			t.Errorf("%s is not told of %s again", r.GetHostId(), r.GetShareId())
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // firstRoundTime is how long the copy of a tree has to be in sync before the law holds for it.
@@ -33,7 +34,11 @@ func newInstants() instants {
 	return instants{inSyncSince: map[string]time.Time{}, wasInSync: map[string]bool{}, promised: map[string]bool{}, cuts: map[string]cut{}}
 }
 
+// notePromisedCopies goes by CHANGELOG.md: "Each tree fails over to one instant once the nodes and its hosts are upgraded".
 func (o *oracle) notePromisedCopies() {
+	if o.log.CommandVersion() < raftfsm.Version15 {
+		return
+	}
 	for s := range o.log.Shares() {
 		if s.GetGroupId() == "" || s.GetExtraSpecs()["tarn:one_instant"] == "false" {
 			continue

@@ -336,3 +336,12 @@ func TestSnapshotIsAskedForBeforeARecovery(t *testing.T) {
 		30s wait
 	`)
 }
+
+func TestIdleTreeGetsAnInstantAfterTheLastUpgrade(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2, OldNode: "n1"}, `
+		0s tree a s1 s2 auto
+		0s calm
+		0s idle-with-rpo a 10s
+		1m upgrade n1
+	`)
+}
