@@ -15,21 +15,23 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 			continue
 		}
 		share, _ := view.Share(o.GetShareId())
-		out = append(out, &tarnv1.Assignment{
+		a := &tarnv1.Assignment{
 			ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), Pool: o.GetPool(), Role: tarnv1.Role_ROLE_DELETING, Dataset: o.GetDataset(),
 			Epoch: o.GetEpoch(), Established: true, KeepUnsent: o.GetKeepUnsent(), SetAside: o.GetKeepUnsent() && raftfsm.Mirrored(share),
-		})
+		}
 		if o.GetKeepUnsent() && !raftfsm.Mirrored(share) {
-			out[len(out)-1].Lineage = share.GetFencing().GetLineage()
+			a.Lineage = share.GetFencing().GetLineage()
 		}
 		if o.GetGiveBack() {
-			a := out[len(out)-1]
 			a.Role, a.KeepUnsent, a.StaysUnexported = tarnv1.Role_ROLE_RELEASING, false, true
-			a.Keep = extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}) // its policy went with the share
 		}
 		if o.GetSource() {
-			out[len(out)-1].Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
+			a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
 		}
+		if datasetStays := o.GetGiveBack() || o.GetSource(); datasetStays {
+			a.Keep = extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}) // its policy went with the share
+		}
+		out = append(out, a)
 	}
 	return out
 }

@@ -119,3 +119,15 @@ func TestDeletionDuringAnUpgradeDestroysNoTree(t *testing.T) {
 		0s expect-members a m m/n
 	`)
 }
+
+func TestSourceOfABackupThatIsDeletedByForceKeepsItsHistory(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s backup a s1 s2 manual
+		0s calm
+		1m delete-copy a s2
+		10s off s1
+		0s delete-share a
+		10s boot s1
+		1m await
+	`)
+}
