@@ -9,6 +9,7 @@ import (
 	"tarn/agent/inplace"
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	"tarn/internal/display"
 )
 
@@ -111,6 +112,10 @@ func (t Terms) checkReplica(c *Candidate) Obstacle {
 		return Obstaclef("dataset %s is in /etc/fstab, which would mount it at boot although another host may have taken over: take it out of there", c.Name)
 	case c.ResumeToken != "":
 		return Obstaclef("dataset %s is half received: finish that, or drop it (zfs receive -A)", c.Name)
+	case !t.Secondary && c.Marks.Lacks(c.User) != "":
+		return Obstaclef("dataset %s is a copy that could not get its share's %s, so the wrong people could use its files. "+
+			"Set that, or accept the properties that it has. Then run `zfs inherit %s %s`",
+			c.Name, c.Marks.Lacks(c.User), properties.Mark, display.ShellWord(c.Name))
 	case t.MayReplace(c):
 	case t.checkKey(c) != "":
 		return t.checkKey(c)

@@ -3,6 +3,7 @@ package inventory
 import (
 	"cmp"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -91,6 +92,20 @@ func Owner(d zfs.Dataset) (share, replica string) {
 
 // IsSecondary reports whether a dataset is marked as a copy that follows another replica.
 func IsSecondary(d zfs.Dataset) bool { return MarksOf(d).Role == RoleReplica }
+
+// Lacks returns the access properties of the share that a copy could not set, as "NAME=VALUE, …", or "". An owner lacks
+// none, since its own values are the share's.
+func (m Marks) Lacks(own zfs.Properties) string {
+	if m.Role == RolePrimary {
+		return ""
+	}
+	var assignments []string
+	for name, value := range properties.Lacked(own) {
+		assignments = append(assignments, name+"="+value)
+	}
+	slices.Sort(assignments)
+	return strings.Join(assignments, ", ")
+}
 
 // FlagsOf returns the flags of the streams by which a dataset was received, or "".
 func FlagsOf(d zfs.Dataset) string { return d.Local(naming.MarkFlags) }

@@ -2,9 +2,6 @@ package replicate
 
 import (
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"tarn/agent/inventory"
 	"tarn/agent/properties"
@@ -15,8 +12,7 @@ import (
 // A copy may be promoted although it could not set the share's access properties. It becomes the owner only once it has
 // them, or a person has waived them.
 
-// hasStaleLack reports whether an owner's mark still names lacked properties, as after an adoption. Its own values are
-// the share's.
+// hasStaleLack reports whether an owner's mark still names properties that it lacked as a copy.
 func (s *state) hasStaleLack() bool {
 	return s.f.marks.Role == inventory.RolePrimary && len(properties.Lacked(s.f.ds.User)) > 0
 }
@@ -33,16 +29,12 @@ func (e lacksProperties) Error() string {
 
 // lackedPropertiesRules returns the rules that give a promoted copy the access properties that it lacks.
 func lackedPropertiesRules(s *state) []rule {
-	lacked := properties.Lacked(s.f.ds.User)
-	if len(lacked) == 0 || s.hasStaleLack() {
+	lack := lacksProperties{s.f.marks.Lacks(s.f.ds.User), s.l.dataset()}
+	if lack.assignments == "" {
 		return nil
-	}
-	var assignments []string
-	for _, name := range slices.Sorted(maps.Keys(lacked)) {
-		assignments = append(assignments, name+"="+lacked[name])
 	}
 	return []rule{
 		may(s.propertiesDue(), do(doProperties)),
-		must(true, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, lacksProperties{strings.Join(assignments, ", "), s.l.dataset()})),
+		must(true, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, lack)),
 	}
 }

@@ -380,13 +380,19 @@ func (w *Worker) obstructed() bool {
 	if w.refusal == nil {
 		return false
 	}
-	_, unfit := errors.AsType[adoption.Obstacle](w.refusal.err)
-	_, renamed := errors.AsType[renamedAway](w.refusal.err)
-	for _, byHand := range []error{errMissing, errSourceMissing, errForeign, errNotEncrypted, errEncrypted, errInherited} {
-		unfit = unfit || errors.Is(w.refusal.err, byHand)
+	return needsRepair(w.refusal.err) || w.s.f.poolErr != nil
+}
+
+// needsRepair reports whether only a person's work on the dataset ends a refusal.
+func needsRepair(refusal error) bool {
+	_, unfit := errors.AsType[adoption.Obstacle](refusal)
+	_, renamed := errors.AsType[renamedAway](refusal)
+	_, lacks := errors.AsType[lacksProperties](refusal)
+	if unfit || renamed || lacks {
+		return true
 	}
-	_, lacks := errors.AsType[lacksProperties](w.refusal.err)
-	return unfit || renamed || lacks || w.s.f.poolErr != nil
+	byHand := []error{errMissing, errSourceMissing, errForeign, errNotEncrypted, errEncrypted, errInherited}
+	return slices.ContainsFunc(byHand, func(err error) bool { return errors.Is(refusal, err) })
 }
 
 // dropOldFailures drops the failures whose backoff had expired when the round began and whose action was no

@@ -80,8 +80,8 @@ func checkOffer(ctx context.Context, g Grant, offered []zfs.GUID, common zfs.GUI
 }
 
 // prepare plans a step and starts its stream, which is nil if there is nothing to send. It lists the dataset, because
-// anybody may have taken a snapshot, unless the receiver is still behind the last listing, or a stopping source knows
-// what it lacks. It retries once if a snapshot disappears meanwhile.
+// anybody may have taken a snapshot, unless the receiver is still behind the last listing, or the source is stopping
+// and the receiver lacks at most the final snapshot. It retries once if a snapshot disappears meanwhile.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
 	if req.hasOnly(g.Stopping.Newest().GUID) || req.hasOnly(beforeFinal(g)) {
 		if p, src, err := s.begin(ctx, g, newBacklog(g.Stopping), req); err == nil {
