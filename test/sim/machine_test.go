@@ -59,6 +59,8 @@ type node struct {
 	id    string
 	old   bool // it offers the previous command version
 	state *controlplane.Node
+	// lastView is the state of this process at the oracle's last look, or nil.
+	lastView *raftfsm.View
 }
 
 // process is one run of a daemon or of a dead-man.
@@ -201,7 +203,7 @@ func (w *world) startNode(m *machine) {
 		return
 	}
 	w.must(err)
-	m.node.process, m.node.state, m.node.due = p, state, time.Time{}
+	m.node.process, m.node.state, m.node.lastView, m.node.due = p, state, nil, time.Time{}
 	w.start(p, state.Run)
 }
 
