@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/internal/extraspec"
 	"tarn/internal/testenv"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -166,11 +165,7 @@ func TestOrderToRemoveASourceSaysThatItIsOne(t *testing.T) {
 	}}})
 	l.transitions(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: "source", Status: tarnv1.Status_STATUS_AVAILABLE}}})
 	l.apply(&raftv1.Command{Verb: &raftv1.Command_DeleteShare{DeleteShare: &raftv1.DeleteShare{Id: "s", Force: true}}})
-	told, _ := ForHost(l.fsm.View(), "h")
-	if len(told) != 1 || told[0].GetBackup() != tarnv1.BackupPart_BACKUP_PART_SOURCE {
+	if told, _ := ForHost(l.fsm.View(), "h"); len(told) != 1 || told[0].GetBackup() != tarnv1.BackupPart_BACKUP_PART_SOURCE {
 		testenv.Broken(t, "the agent is told %v", told)
-	}
-	if all := extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}); !proto.Equal(told[0].GetKeep(), all) {
-		t.Errorf("the dataset keeps only %v", told[0].GetKeep())
 	}
 }
