@@ -14,6 +14,7 @@ import (
 	"tarn/agent/naming"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -155,7 +156,8 @@ func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 	staying := w.pruner.History(w.s.a, w.s.f.versions)
 	staying[w.s.f.versions.Newest().GUID] = true
 	for _, v := range w.s.f.versions {
-		staying[v.GUID] = staying[v.GUID] || w.s.inPlace() && naming.CursorOwner(v) != ""
+		isCursor := w.s.inPlace() && naming.CursorOwner(v) != ""
+		staying[v.GUID] = staying[v.GUID] || isCursor || w.s.hasLostPolicy()
 	}
 	var err error
 	for _, v := range w.s.f.versions {
@@ -167,6 +169,11 @@ func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 	}
 	w.s.untied = err == nil
 	return err
+}
+
+// hasLostPolicy reports whether the assignment is a bare order to remove a replica, which says nothing about its history.
+func (s *state) hasLostPolicy() bool {
+	return s.a.GetRole() == tarnv1.Role_ROLE_DELETING && s.a.GetKeep() == nil
 }
 
 func (w *Worker) untie(ctx context.Context, v zfs.Version) error {

@@ -24,12 +24,10 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 		}
 		if o.GetGiveBack() {
 			a.Role, a.KeepUnsent, a.StaysUnexported = tarnv1.Role_ROLE_RELEASING, false, true
+			a.Keep = extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}) // its policy went with the share
 		}
 		if o.GetSource() {
 			a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
-		}
-		if datasetStays := o.GetGiveBack() || o.GetSource(); datasetStays {
-			a.Keep = extraspec.Keep(nil, &tarnv1.Replica{Keep: extraspec.KeepAll}) // its policy went with the share
 		}
 		out = append(out, a)
 	}
