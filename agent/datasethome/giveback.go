@@ -41,11 +41,14 @@ func WasMounted(d zfs.Dataset) bool {
 	return before.Mounted && before.Path != "" && inventory.KindOf(d) == "" && !wouldLetAccountsIn(d)
 }
 
-// wouldLetAccountsIn reports whether a dataset is unmounted, and lacks the barrier that it has noted. It keeps
-// canmount=noauto when it is given back, and that note, which the members of its tree inherit.
+// wouldLetAccountsIn reports whether a dataset is unmounted, and lacks the barrier or an access property that it has
+// noted. It keeps canmount=noauto when it is given back, and the note of the barrier, which the members of its tree inherit.
 func wouldLetAccountsIn(d zfs.Dataset) bool {
-	return !d.Mounted && !barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.User[zfs.PropBarrier].Value))
+	hasBarrier := barrier.Above(d.Mountpoint).Matches(barrier.Parse(d.User[zfs.PropBarrier].Value))
+	return !d.Mounted && (!hasBarrier || lacksProperties(d))
 }
+
+func lacksProperties(d zfs.Dataset) bool { return inventory.MarksOf(d).Lacks(d.User) != "" }
 
 // Unmark removes tarn's marks from a dataset that has been given back, tarn:replica last.
 func Unmark(ctx context.Context, e Engine, d zfs.Dataset) error {
@@ -55,6 +58,9 @@ func Unmark(ctx context.Context, e Engine, d zfs.Dataset) error {
 	}
 	if wouldLetAccountsIn(d) {
 		staying = append(staying, zfs.PropBarrier)
+	}
+	if lacksProperties(d) { // for a later adoption
+		staying = append(staying, properties.Mark)
 	}
 	marks := slices.DeleteFunc(slices.Sorted(maps.Keys(d.User)), func(name string) bool {
 		own := d.User[name].Source == zfs.SourceLocal || d.User[name].Source == zfs.SourceReceived

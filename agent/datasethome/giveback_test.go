@@ -5,7 +5,9 @@ import (
 
 	"tarn/agent/inventory"
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	"tarn/zfs"
+	"tarn/zfs/memzfs"
 )
 
 func TestCopyThatLacksItsBarrierIsNotMountedWhenGivenBack(t *testing.T) {
@@ -37,6 +39,27 @@ func TestOnlyTheNoteOfABarrierKeepsADatasetUnmounted(t *testing.T) {
 			if wouldLetAccountsIn(d) != want {
 				t.Errorf("%s with %s: %t", role, note, !want)
 			}
+		}
+	}
+}
+
+func TestCopyThatLacksAnAccessPropertyKeepsItsNoteAndStaysUnmounted(t *testing.T) {
+	for role, lacks := range map[string]bool{inventory.RoleReplica: true, inventory.RolePrimary: false} {
+		pool := memzfs.New(1, "tank")
+		marks := map[string]string{naming.MarkReplica: "r", naming.MarkRole: role, properties.Mark: "acltype=posix", zfs.PropCanMount: noauto}
+		if err := pool.Create(t.Context(), "tank/a", marks, false); err != nil {
+			t.Fatal(err)
+		}
+		all, _, err := PlanLeave(t.Context(), pool, "tank")
+		if err == nil {
+			_, err = GiveBack(t.Context(), pool, all)
+		}
+		d, unread := pool.Dataset(t.Context(), "tank/a")
+		if err != nil || unread != nil {
+			t.Fatal(err, unread)
+		}
+		if d.Mounted == lacks || (d.CanMount == noauto) != lacks || lacksProperties(d) != lacks {
+			t.Errorf("%s: %+v", role, d)
 		}
 	}
 }
