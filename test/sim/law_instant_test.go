@@ -34,13 +34,18 @@ func newInstants() instants {
 	return instants{inSyncSince: map[string]time.Time{}, wasInSync: map[string]bool{}, promised: map[string]bool{}, cuts: map[string]cut{}}
 }
 
-// notePromisedCopies goes by CHANGELOG.md: "Each tree fails over to one instant once the nodes and its hosts are upgraded".
-func (o *oracle) notePromisedCopies() {
-	if o.log.CommandVersion() < raftfsm.Version15 {
-		return
+// hasInstants goes by CHANGELOG.md: by default a tree "fails over to one instant once the nodes and its hosts are upgraded".
+// The hosts of the simulation are.
+func (o *oracle) hasInstants(s *tarnv1.Share) bool {
+	if wanted, isSet := s.GetExtraSpecs()["tarn:one_instant"]; isSet {
+		return wanted != "false"
 	}
+	return o.log.CommandVersion() >= raftfsm.Version15
+}
+
+func (o *oracle) notePromisedCopies() {
 	for s := range o.log.Shares() {
-		if s.GetGroupId() == "" || s.GetExtraSpecs()["tarn:one_instant"] == "false" {
+		if s.GetGroupId() == "" || !o.hasInstants(s) {
 			continue
 		}
 		for _, r := range o.log.ReplicasOfShare(s.GetId()) {
