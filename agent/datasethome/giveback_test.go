@@ -46,20 +46,25 @@ func TestOnlyTheNoteOfABarrierKeepsADatasetUnmounted(t *testing.T) {
 func TestCopyThatLacksAnAccessPropertyKeepsItsNoteAndStaysUnmounted(t *testing.T) {
 	for role, lacks := range map[string]bool{inventory.RoleReplica: true, inventory.RolePrimary: false} {
 		pool := memzfs.New(1, "tank")
-		marks := map[string]string{naming.MarkReplica: "r", naming.MarkRole: role, properties.Mark: "acltype=posix", zfs.PropCanMount: noauto}
-		if err := pool.Create(t.Context(), "tank/a", marks, false); err != nil {
-			t.Fatal(err)
+		for _, d := range [][2]string{{"tank/a", "acltype=posix"}, {"tank/a/member", "compression=lz4"}, {"tank/ab", "compression=lz4"}} {
+			marks := map[string]string{naming.MarkReplica: "r", naming.MarkRole: role, properties.Mark: d[1], zfs.PropCanMount: noauto}
+			if err := pool.Create(t.Context(), d[0], marks, false); err != nil {
+				t.Fatal(err)
+			}
 		}
 		all, _, err := PlanLeave(t.Context(), pool, "tank")
 		if err == nil {
 			_, err = GiveBack(t.Context(), pool, all)
 		}
-		d, unread := pool.Dataset(t.Context(), "tank/a")
-		if err != nil || unread != nil {
-			t.Fatal(err, unread)
+		if err != nil || len(all) != 3 {
+			t.Fatal(err, all)
 		}
-		if d.Mounted == lacks || (d.CanMount == noauto) != lacks || lacksProperties(d) != lacks {
-			t.Errorf("%s: %+v", role, d)
+		for _, l := range all {
+			d, err := pool.Dataset(t.Context(), l.Name)
+			closed, noted := lacks && l.Name != "tank/ab", lacks && l.Name == "tank/a"
+			if err != nil || l.Closed != closed || d.Mounted == closed || (d.CanMount == noauto) != closed || lacksProperties(d) != noted {
+				t.Errorf("%s: closed %t, %+v, %v", role, l.Closed, d, err)
+			}
 		}
 	}
 }

@@ -26,6 +26,8 @@ type Leaving struct {
 	// AsBefore means that the dataset's adoption was not completed, so it gets exactly its former
 	// properties back.
 	AsBefore bool
+	// Closed means that it is not mounted, not even at boot, since it or a dataset above it lacks an access property.
+	Closed bool
 }
 
 // PlanLeave finds the replicas on a pool by their marks, including those that are partly given back.
@@ -63,7 +65,21 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 			all = append(all, l)
 		}
 	}
+	markClosed(all)
 	return all, aside, nil
+}
+
+// markClosed sets Leaving.Closed. The mode of a dataset that is not mounted would not protect those below it.
+func markClosed(all []Leaving) {
+	var closed []string
+	for _, l := range all {
+		if !l.Dataset.Mounted && lacksProperties(l.Dataset) {
+			closed = append(closed, l.Dataset.Name+"/")
+		}
+	}
+	for i, l := range all {
+		all[i].Closed = slices.ContainsFunc(closed, func(above string) bool { return strings.HasPrefix(l.Dataset.Name+"/", above) })
+	}
 }
 
 // Stays reports whether the dataset remains mounted while it is given back.
@@ -200,5 +216,8 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 	// The copy of a member may have been unmounted with its parent before its state was recorded.
 	automatic := inventory.TreeOf(d) != "" && cmp.Or(to.Props[zfs.PropCanMount], on) == on
 	to.Mounted = (to.Mounted || l.Active || automatic) && to.Path != "" && (!d.Encrypted || d.KeyLoaded)
+	if l.Closed {
+		to.Mounted, to.Props[zfs.PropCanMount] = false, noauto
+	}
 	return e.Set(ctx, d.Name, map[string]string{naming.MarkWas: to.String()})
 }

@@ -68,6 +68,7 @@ func sourceRules(s *state) []rule {
 	return append(guardRules(s),
 		must(s.unclaimed(), do(doClaim)),
 		must(f.marks.Role != inventory.RolePrimary || f.marks.Epoch < epoch, s.marksFor(inventory.RolePrimary, epoch, "")),
+		may(s.hasStaleLack(), do(doForgetLacked)),
 		may(s.unlisted && len(unnotedPeers(*f.ds, peerReplicas(s.a))) > 0, do(doNotePeers)),
 		may(!s.source.mayLeaveSite && slices.ContainsFunc(s.a.GetPeers(), (*tarnv1.Peer).GetOffsite), do(doCheckSecrets)),
 		may(s.source.keyDue, do(doReadKey)),

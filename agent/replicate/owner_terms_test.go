@@ -82,6 +82,9 @@ func TestStepsOfAnOwnerWithoutALease(t *testing.T) {
 		{"the source of a backup stays writable", func(s *state) {
 			s.a.Backup, s.f.ds.ReadOnly = tarnv1.BackupPart_BACKUP_PART_SOURCE, false
 		}, doIdle},
+		{"and forgets what it has lacked as a copy", together(withLocal(properties.Mark, "acltype=posix"), func(s *state) {
+			s.a.Backup = tarnv1.BackupPart_BACKUP_PART_SOURCE
+		}), doForgetLacked},
 	})
 }
 

@@ -225,6 +225,10 @@ func printDeparture(w io.Writer, d *rootcmd.Departure) {
 		case l.Active:
 			what = "writable"
 		}
+		if l.Closed {
+			what += fmt.Sprintf("; it is not mounted, since this host could not set the share's permission properties. "+
+				"To mount it anyway: zfs set canmount=on %s && zfs mount %[1]s", display.ShellWord(l.Name))
+		}
 		if l.LosesExports() {
 			what += "; its sharenfs and sharesmb stay off"
 		}
