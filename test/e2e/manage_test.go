@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func TestManage(t *testing.T) {
 	c.must("snapshot", "unmanage", "monday", "--wait")
 	c.must("access", "allow", "home", "127.0.0.0/8")
 	out := c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--into", backup, "--dry-run")
-	if !strings.Contains(out, "goes on      at once") {
+	if !regexp.MustCompile(`goes on .*from \S+@tuesday of`).MatchString(out) { // the share's history has begun with a newer one
 		t.Errorf("would be\n%s", out)
 	}
 	c.must("replica", "create", "home", "--only-host", "agent2#"+c.firstPool(1), "--into", backup, "--wait")
