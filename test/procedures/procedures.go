@@ -3,6 +3,7 @@ package procedures
 import (
 	"cmp"
 	"flag"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -155,7 +156,7 @@ func (r *tree) workByHand() {
 	r.sh(s1, "zfs create tank/srv/team/temp")
 	for _, m := range []string{"hr", "docs"} {
 		for _, names := range [][2]string{{m, m + "2"}, {m + "2", m}} {
-			paused(names[0], "zfs rename tank/srv/"+names[0]+" tank/srv/"+names[1])
+			paused(names[0], r.rename("tank/srv/"+names[0], "tank/srv/"+names[1]))
 			r.until(s1, "tarn share show srv/"+names[1]+" && tarn check")
 		}
 	}
@@ -164,6 +165,15 @@ func (r *tree) workByHand() {
 	paused("team/temp", "zfs destroy -r tank/srv/team/temp")
 	r.sh(s1, "rmdir /tank/srv/team/temp /tank/srv/team/moved /tank/srv/hr2 /tank/srv/docs2 || true")
 	r.until(s1, "tarn share list && ! tarn share show srv/team/temp")
+}
+
+// rename returns the commands that rename a mounted dataset. zfs-fuse may be too busy after each unmount of zfs rename.
+func (r *tree) rename(from, to string) string {
+	command := "zfs rename " + from + " " + to
+	if r.Kernel {
+		return command
+	}
+	return fmt.Sprintf("zfs unmount %s && until %s; do :; done && zfs list -rH -o name %s | xargs -n1 zfs mount", from, command, to)
 }
 
 // replaceDamagedNode follows "A damaged node" for two servers.

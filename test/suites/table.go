@@ -76,7 +76,7 @@ var suites = []suite{
 	onHost("install",
 		step{name: "package", packages: "./test/deploy", skip: packageOfGate + "|TestInstall|TestProcedures|TestRecovery|TestRestores|TestSoak|TestAnsible.*|TestRPM|TestDemoOnARM64"},
 		step{name: "manual", packages: "./test/deploy", run: "TestInstall", env: e2e, flags: "-parallel 6"}),
-	onHost("procedures", step{packages: "./test/deploy", run: "TestProcedures", env: e2e, flags: "-parallel 4 -timeout 40m"}),
+	onHost("procedures", step{packages: "./test/deploy", run: "TestProcedures", env: e2e, flags: "-timeout 1h"}),
 	{name: "ansible", installs: []string{"test", "ansible"}, steps: []step{{packages: "./test/deploy", run: "TestAnsible.*", env: e2e}}},
 	{name: "ports", installs: []string{"test", "ports"}, steps: []step{{packages: "./test/deploy", run: "TestRPM|TestDemoOnARM64", env: e2e}}},
 	{name: "recovery", installs: []string{"test"}, fresh: true, steps: []step{{packages: "./test/deploy", run: "TestRecovery|TestRestores", env: e2e, flags: "-timeout 40m"}}},
