@@ -76,7 +76,7 @@ func TestTimeTellsWhichCopyHoldsTheWritesOfADiscardedLog(t *testing.T) {
 	l := &tarnv1.Loss{Discarded: true, Report: &tarnv1.LossReport{EpochFrom: 4, KeptCreatedAt: &timestamppb.Timestamp{Seconds: 100}}}
 	for seconds, want := range map[int64]bool{99: false, 101: true} {
 		d := &tarnv1.DivergentCopy{Epoch: 1, CreatedAt: &timestamppb.Timestamp{Seconds: seconds}}
-		if mayHold(d, l, 2) != want {
+		if mayHold(d, l, lossBounds{otherOwner: 2}) != want {
 			t.Errorf("a copy of second %d may hold them: %t", seconds, !want)
 		}
 	}

@@ -216,7 +216,7 @@ func TestCopyOfAnEarlierRevertHoldsNoLoss(t *testing.T) {
 		{1, tarnv1.DivergentReason_DIVERGENT_REASON_FAILOVER, true},
 		{2, tarnv1.DivergentReason_DIVERGENT_REASON_REVERT, true},
 	} {
-		if got := mayHold(&tarnv1.DivergentCopy{Epoch: c.epoch, Reason: c.reason}, l, 0); got != c.want {
+		if got := mayHold(&tarnv1.DivergentCopy{Epoch: c.epoch, Reason: c.reason}, l, lossBounds{revert: 2}); got != c.want {
 			t.Errorf("%+v: %t", c, got)
 		}
 	}

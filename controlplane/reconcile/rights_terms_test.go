@@ -119,7 +119,8 @@ func TestTermsOfTheEndOfALoss(t *testing.T) {
 		{"it has been the owner again", with(owner), idle},
 		{"it has put writes aside", with(aside(3, 0)), idle},
 		{"those of an earlier ownership", with(aside(2, 0)), "void"},
-		{"those of an earlier revert", with(aside(3, revert)), "void"},
+		{"those of an earlier revert", with(aside(3, revert), func(sc *scene) { sc.f.Lineage[3].Reverted = true }), "void"},
+		{"a later revert finds it in the epoch before a cancellation", with(aside(3, revert)), idle},
 		{"those of a later revert", with(aside(5, revert)), idle},
 		{"a snapshot is lost", with(func(sc *scene) { sc.s.Losses[0].Report.LostSnapshots = []*tarnv1.LostSnapshot{{}} }), idle},
 	})

@@ -345,3 +345,17 @@ func TestIdleTreeGetsAnInstantAfterTheLastUpgrade(t *testing.T) {
 		1m upgrade n1
 	`)
 }
+
+// The members go back to the instant, and their former owner has not heard of the epoch that the cancellation began.
+func TestLossOfAMemberStaysAfterACancelledFailover(t *testing.T) {
+	replay(t, 1, cluster{Shape: threeNodes, Hosts: 2}, `
+		0s tree a s2 s1 manual
+		0s calm
+		20s slow-member a 10s
+		6s cut s2 n1 n2 n3 s1
+		8s fail-over s2
+		5s cancel a
+		20s fail-over s2
+		40s await
+	`)
+}
