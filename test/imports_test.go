@@ -151,7 +151,7 @@ var arrows = map[string][]string{
 	"agent/cadence":   {"agent/inventory", "agent/naming", "agent/stream", "zfs"},
 	"agent/inventory": {"agent/inplace", "agent/naming", "agent/properties", "proto/tarn/v1", "zfs"},
 	"agent/adoption": {
-		"agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/retention", "proto/tarn/v1",
+		"agent/datasethome", "agent/inplace", "agent/inventory", "agent/naming", "agent/properties", "agent/retention", "proto/tarn/v1",
 		"zfs",
 	},
 	"agent/divergent": {

@@ -68,3 +68,25 @@ func TestCopyThatLacksAnAccessPropertyKeepsItsNoteAndStaysUnmounted(t *testing.T
 		}
 	}
 }
+
+func TestOnlyCopiesBelowALackingDatasetAreClosed(t *testing.T) {
+	lacking := func(replica string, mounted bool) zfs.Dataset {
+		return zfs.Dataset{Name: "tank/a", Mounted: mounted, User: map[string]zfs.Property{
+			naming.MarkReplica: {Value: replica, Source: zfs.SourceLocal}, properties.Mark: {Value: "acltype=posix", Source: zfs.SourceLocal},
+		}}
+	}
+	for name, c := range map[string]struct {
+		above          zfs.Dataset
+		active, closed bool
+	}{
+		"an earlier attempt has given it back": {lacking("", false), false, true},
+		"it is about to be unmounted":          {lacking("r", true), false, true},
+		"a person has mounted it since":        {lacking("", true), false, false},
+		"the one below is active":              {lacking("r", false), true, false},
+	} {
+		all := []Leaving{{Dataset: zfs.Dataset{Name: "tank/a/member"}, Active: c.active}}
+		if markClosed(all, []zfs.Dataset{c.above}); all[0].Closed != c.closed {
+			t.Errorf("%s: closed is %t", name, !c.closed)
+		}
+	}
+}

@@ -65,20 +65,23 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 			all = append(all, l)
 		}
 	}
-	markClosed(all)
+	markClosed(all, list)
 	return all, aside, nil
 }
 
 // markClosed sets Leaving.Closed. The mode of a dataset that is not mounted would not protect those below it.
-func markClosed(all []Leaving) {
+// pool has all datasets, since an earlier attempt may have given the upper one back.
+func markClosed(all []Leaving, pool []zfs.Dataset) {
 	var closed []string
-	for _, l := range all {
-		if !l.Dataset.Mounted && lacksProperties(l.Dataset) {
-			closed = append(closed, l.Dataset.Name+"/")
+	for _, d := range pool {
+		staysMounted := d.Mounted && inventory.MarksOf(d).Replica == ""
+		if lacksProperties(d) && !staysMounted {
+			closed = append(closed, d.Name+"/")
 		}
 	}
 	for i, l := range all {
-		all[i].Closed = slices.ContainsFunc(closed, func(above string) bool { return strings.HasPrefix(l.Dataset.Name+"/", above) })
+		isAbove := func(name string) bool { return strings.HasPrefix(l.Dataset.Name+"/", name) }
+		all[i].Closed = !l.Active && slices.ContainsFunc(closed, isAbove)
 	}
 }
 
@@ -216,7 +219,7 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 	// The copy of a member may have been unmounted with its parent before its state was recorded.
 	automatic := inventory.TreeOf(d) != "" && cmp.Or(to.Props[zfs.PropCanMount], on) == on
 	to.Mounted = (to.Mounted || l.Active || automatic) && to.Path != "" && (!d.Encrypted || d.KeyLoaded)
-	if l.Closed {
+	if l.Closed && to.Props[zfs.PropCanMount] != off {
 		to.Mounted, to.Props[zfs.PropCanMount] = false, noauto
 	}
 	return e.Set(ctx, d.Name, map[string]string{naming.MarkWas: to.String()})
