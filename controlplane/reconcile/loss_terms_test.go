@@ -81,3 +81,13 @@ func TestTimeTellsWhichCopyHoldsTheWritesOfADiscardedLog(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyThatWasMadeAfterALossIsOfNoEarlierRevert(t *testing.T) {
+	l := &tarnv1.Loss{At: &timestamppb.Timestamp{Seconds: 100}, Report: &tarnv1.LossReport{EpochFrom: 2, EpochTo: 3}}
+	for seconds, want := range map[int64]bool{99: false, 101: true} {
+		d := &tarnv1.DivergentCopy{Epoch: 1, Reason: tarnv1.DivergentReason_DIVERGENT_REASON_REVERT, CreatedAt: &timestamppb.Timestamp{Seconds: seconds}}
+		if mayHold(d, l, lossBounds{revert: 2}) != want {
+			t.Errorf("a copy of second %d may hold its writes: %t", seconds, !want)
+		}
+	}
+}
